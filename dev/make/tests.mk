@@ -4,9 +4,9 @@
 SYSTEM_TESTS := $(patsubst tests/system/test_%.py,%,$(wildcard tests/system/test_*.py))
 SYSTEM_JOBS := $(addprefix system-test_,$(SYSTEM_TESTS))
 # CI runs these three lists, and "make compat" runs all other modules.
-MAIN_JOB_TESTS := fleet_postgresql updates server_years demo fleet fleet_outage fleet_services gateway join public_node \
+MAIN_JOB_TESTS := fleet_postgresql updates server_years operations backups demo fleet fleet_outage fleet_services gateway join public_node \
   publish releases shared_tunnels
-GUARD_TESTS := staff gateway_browser leaked_backup access fleet_leaving headers limits login malformed oauth paths \
+GUARD_TESTS := staff gateway_browser leaked_backup retired_keys access fleet_leaving headers limits login malformed oauth paths \
   proxy_protocol revocation sdk_access security ssh_connect tenants tokens
 COMPILED_TESTS := bodies endings failures nginx sharing streaming upgrade
 # These jobs are sensitive to load, so they run after the others, one at a time.

@@ -156,6 +156,16 @@ groups:
           description: >-
             Agents cannot join or renew their tokens until an operator accepts the database or restores a newer backup.
           runbook_url: https://pico.example/howto/alerts.html#picodatabaserestored
+      - alert: PicoBackupOutdated
+        expr: max by (job, reason) (pico_backup_outdated) > 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "The fleet needs a new backup ({{ $labels.reason }})"
+          description: >-
+            The last daily backup is more than 36 hours old, or the secret, the domain or the database has changed.
+          runbook_url: https://pico.example/howto/alerts.html#picobackupoutdated
       - alert: PicoTokenExpiresSoon
         expr: min by (job, token) (pico_token_expiry_timestamp_seconds) > 0
         for: 15m

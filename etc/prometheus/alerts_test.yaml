@@ -368,6 +368,24 @@ tests:
                 backup.
               runbook_url: https://pico.example/howto/alerts.html#picodatabaserestored
 
+  - name: PicoBackupOutdated
+    interval: 1m
+    input_series:
+      - {series: 'pico_backup_outdated{job="pico", instance="a", reason="age"}', values: "0x5 1x90"}
+      - {series: 'pico_backup_outdated{job="pico", instance="b", reason="age"}', values: "0x5 1x90"}
+      - {series: 'pico_backup_outdated{job="pico", instance="a", reason="secret"}', values: "1x30 0x60"}
+    alert_rule_test:
+      - {alertname: PicoBackupOutdated, eval_time: 60m, exp_alerts: []}
+      - alertname: PicoBackupOutdated
+        eval_time: 70m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: pico, reason: age}
+            exp_annotations:
+              summary: The fleet needs a new backup (age)
+              description: >-
+                The last daily backup is more than 36 hours old, or the secret, the domain or the database has changed.
+              runbook_url: https://pico.example/howto/alerts.html#picobackupoutdated
+
   - name: PicoTokenExpiresSoon
     interval: 1m
     input_series:

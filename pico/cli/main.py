@@ -52,7 +52,7 @@ _GROUPS = {
     "Run a node": {
         "server": "Run a node.",
         "backup": "Write everything that rebuilds a node into one file.",
-        "restore": "Unpack a backup on an empty machine or volume.",
+        "restore": "Unpack a backup on an empty machine, or check it.",
         "cluster": "Let a single server grow into a cluster.",
         "keys": "Replace the node's keys, for example after a leak.",
         "database": "Check, accept or copy the fleet's database.",
@@ -83,7 +83,8 @@ _DEFINED = {
     **{f"agents.{name}": [name] for name in ("access", "agent", "forward", "join", "link", "login", "logout", "run")},
     "agents.requests": ["requests", "replay"],
     **{f"nodes.{name}": [name] for name in ("cluster", "keys", "server", "status", "token")},
-    "nodes.backup": ["backup", "restore"],
+    "nodes.backup": ["backup"],
+    "nodes.restore": ["restore"],
     "fleet.group": ["fleet"],
     "fleet.database": ["database"],
     "nodes.control": ["health", "drain", "undrain"],

@@ -67,6 +67,11 @@ class SecretFiles:
                         f"{secret.origin}: {'.'.join(file.secret)} has quotes or a byte order mark, which are part of "
                         "the secret; nodes that have it without them cannot connect, and their tokens are refused"
                     )
+                if isinstance(secret.value, tuple) and any(each.startswith("#") for each in secret.value):
+                    self._warnings.append(
+                        f"{secret.origin}: {'.'.join(file.secret)} has a secret that begins with #, which does not "
+                        "start a comment there, so that secret is still in use; to end a secret, delete it"
+                    )
             if path:
                 self.paths[above + file.dotted] = path
 

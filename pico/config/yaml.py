@@ -67,6 +67,10 @@ class Variables:
 
         return self._mark.sub(value, scalar), problems
 
+    def without_markers(self, text: str) -> str:
+        """Return a changed :attr:`text` with the variables as the file has written them."""
+        return self._mark.sub(lambda marker: self._found[int(marker[1])][0], text)
+
     def _note(self, match: re.Match[str]) -> str:
         self._found.append(match)
         return f"{self._begin}{len(self._found) - 1}{_END}"
@@ -181,6 +185,19 @@ class Loader(yaml.SafeLoader):
         return self.peek(length) in "\0\r\n#"
 
 
+def with_plain_spaces(text: str) -> str:
+    """Replace the typographic spaces before keys and values."""
+    return _BEFORE_VALUE.sub(lambda found: re.sub(_BLANK, " ", found[0]), text)
+
+
+def compose(text: str) -> yaml.Node | None:
+    """Return PyYAML's tree of the first document, with the position of each node; ``None`` if there is no document.
+
+    :raises yaml.YAMLError: the text is not valid.
+    """
+    return next(yaml.compose_all(text, Loader=Loader), None)
+
+
 def read(text: str, source: str, faults: list[Fault], variables: Variables | None = None) -> Section:
     """Parse one YAML document.
 
@@ -189,10 +206,10 @@ def read(text: str, source: str, faults: list[Fault], variables: Variables | Non
     :param variables: the environment variables found in the file. If given, ``text`` is the file with markers in their
         place.
     """
-    text = _BEFORE_VALUE.sub(lambda found: re.sub(_BLANK, " ", found[0]), text)
+    text = with_plain_spaces(text)
     try:
         fault = _unwanted(text, source)
-        root = None if fault else next(yaml.compose_all(text, Loader=Loader), None)
+        root = None if fault else compose(text)
     except yaml.MarkedYAMLError as error:
         line, reason = _explain(error, text)
         fault = Fault(source, line, "", f"invalid YAML: {reason}")

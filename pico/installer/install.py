@@ -129,7 +129,8 @@ def make_plan(command: ServiceCommand, caller: InvokingUser, manager: Manager, o
         command = attrs.evolve(command, needs_directory=True)
     folders = [each for each in variables.pop("PATH", "").split(":") if os.path.isabs(each)]
     if caller.is_root:
-        _check_ownership([directory, *map(os.path.abspath, (*command.trusted_files, *authorities))])
+        advice = "run this command as that user (with sudo for a system service), or give the file to root"
+        check_ownership([directory, *map(os.path.abspath, (*command.trusted_files, *authorities))], advice)
         folders = [each for each in folders if not find_writable([each])]
     if folders:
         variables["PATH"] = ":".join(dict.fromkeys(folders))
@@ -169,17 +170,15 @@ def warnings_about(plan: ServicePlan) -> Iterator[str]:
         yield "because of ttl or start_timeout, the service is not restarted when it ends, but only at the next boot"
 
 
-def _check_ownership(files: Sequence[str]) -> None:
+def check_ownership(files: Sequence[str], advice: str) -> None:
+    """Raise :class:`PicoError` if a user other than root can change these files, or this installation of Pico."""
     trees = [
         str(RUNTIME or Path(__file__).parents[1]),
         *(path for path in sys.path if path.startswith((sys.prefix, sys.base_prefix))),
     ]
     writable = find_writable([sys.executable, os.path.join(sys.prefix, "pyvenv.cfg"), *files], trees)
     if writable:
-        raise PicoError(
-            f"the service would run as root, but another user can change {writable}; run this command as that user "
-            "(with sudo for a system service), or give the file to root"
-        )
+        raise PicoError(f"the service would run as root, but another user can change {writable}; {advice}")
 
 
 def uses_system_state(caller: InvokingUser) -> bool:

@@ -20,6 +20,10 @@ MARKERS: Final = (MARKER, _FLEET_MARKER)
 #: The unit of each program. The names differ from those of the Debian package, so both can be installed.
 UNIT_NAMES: Final = {name: f"pico-{name}.service" for name in ("agent", "server", "forward")}
 
+#: The units of ``pico service install backup``.
+BACKUP_SERVICE: Final = "pico-backup.service"
+BACKUP_TIMER: Final = "pico-backup.timer"
+
 _ENVIRONMENTS: Final = {"server": {"PICO_WORKERS": "1"}, "agent": {"PICO_INSPECT__ALWAYS": "true"}}
 
 _PLAIN: Final = re.compile(r"[\w@+=:,./-]+", re.ASCII)
@@ -36,6 +40,21 @@ TimeoutStartSec=160
 KillMode=mixed
 NoNewPrivileges=yes
 UMask=0077"""
+
+_TIMER: Final = f"""\
+{MARKER}
+[Unit]
+Description=Daily backup of Pico's node
+
+[Timer]
+OnCalendar=04:00
+RandomizedDelaySec=30min
+# Catch up after the machine was switched off.
+Persistent=yes
+
+[Install]
+WantedBy=timers.target
+"""
 
 _DRAINING_STOP: Final = "# Must exceed drain_delay and grace_period (1 minute).\nTimeoutStopSec=90"
 _QUICK_STOP: Final = "# The agent drains for two seconds.\nTimeoutStopSec=4"
@@ -79,6 +98,7 @@ class InstalledService:
     :ivar program: the first word of its command.
     :ivar arguments: see :class:`ServiceCommand`.
     :ivar user: see :class:`ServicePlan`, as for ``directory`` and ``system_state``.
+    :ivar drop_ins: the drop-ins that do more than to set variables and arguments, if they have been read.
     """
 
     program: str
@@ -87,6 +107,7 @@ class InstalledService:
     user: str = ""
     directory: str = ""
     system_state: bool = False
+    drop_ins: Sequence[str] = ()
 
 
 @attrs.frozen(kw_only=True)
@@ -165,6 +186,32 @@ def render(plan: ServicePlan) -> str:
         f"WantedBy={'multi-user' if plan.user else 'default'}.target",
     ]
     return "\n".join(lines) + "\n"
+
+
+def render_backup(command: Sequence[str], folder: str, environment: Mapping[str, str], user: str) -> dict[str, str]:
+    """Return the texts of the units that run a backup command every day, by their names.
+
+    :param user: empty for a user's own service manager.
+    :raises PicoError: an argument or path cannot be written into a unit file.
+    """
+    service = [
+        MARKER,
+        "[Unit]",
+        "Description=Backup of Pico's node",
+        f"After=network-online.target {UNIT_NAMES['server']}",
+        f"RequiresMountsFor={_quote(folder)}",
+        "",
+        "[Service]",
+        "Type=oneshot",
+        f"ExecStart={_command(command)}",
+        *(f"Environment={_quote(f'{name}={value}')}" for name, value in environment.items()),
+        *([f"User={user}"] if user else []),
+        "# A backup that hangs must not hold up the next one.",
+        "TimeoutStartSec=12h",
+        "NoNewPrivileges=yes",
+        "UMask=0077",
+    ]
+    return {BACKUP_SERVICE: "\n".join(service) + "\n", BACKUP_TIMER: _TIMER}
 
 
 def render_private(plan: ServicePlan) -> str:

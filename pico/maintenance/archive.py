@@ -7,7 +7,7 @@ An archive is an uncompressed tar file with only regular files:
 - ``database`` is an SQLite file with the fleet's records, if there are any.
 - ``checksum`` comes last. It is the SHA-256 hash of the name, the size and the content of all other entries.
 
-Both directions work on streams, and keep no file in memory.
+Both directions work on streams, and keep no file in memory. An archive can also be read after gzip, bzip2 or xz.
 """
 
 from __future__ import annotations
@@ -47,6 +47,8 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     :ivar version: the version of Pico that has written it.
     :ivar created: the seconds since the epoch.
     :ivar copies: the former place of each file in ``config/`` that was not beside the configuration file.
+    :ivar in_urls: the name in ``config/`` of each file whose path is part of a URL, by that path.
+    :ivar missing: names what the node uses, and the archive lacks.
     """
 
     format: int = FORMAT
@@ -54,6 +56,8 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     version: str
     created: int
     copies: dict[str, str] = {}
+    in_urls: dict[str, str] = {}
+    missing: list[str] = []
 
 
 class _Hashing:
@@ -104,7 +108,7 @@ def read_archive(archive: IO[bytes], receive: Callable[[str, IO[bytes]], object]
     digest = hashlib.sha256()
     manifest = None
     try:
-        with tarfile.open(fileobj=archive, mode="r|") as tar:
+        with tarfile.open(fileobj=archive, mode="r|*") as tar:
             for entry in tar:
                 if not entry.isreg() or entry.issparse():
                     break
@@ -122,8 +126,8 @@ def read_archive(archive: IO[bytes], receive: Callable[[str, IO[bytes]], object]
                     break
                 while file.read(_CHUNK):
                     pass
-    except (tarfile.TarError, msgspec.MsgspecError, UnicodeError):
-        pass
+    except (tarfile.TarError, msgspec.MsgspecError, UnicodeError, EOFError, TypeError):
+        pass  # tarfile raises TypeError for a gzip header that is cut off.
     if manifest is None:
         raise PicoError("this is not an archive from 'pico backup' or 'pico cluster invite'; if encrypted, decrypt it")
     raise PicoError("the archive is cut off or damaged; copy it again, or use another one")

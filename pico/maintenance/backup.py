@@ -12,6 +12,9 @@ from itertools import chain
 from operator import attrgetter
 from pathlib import Path
 from typing import IO, Final
+from urllib.parse import unquote, urlsplit
+
+import msgspec
 
 from pico import __version__
 from pico.base.state_files import FORMAT_FILE, is_missing, try_lock
@@ -20,14 +23,23 @@ from pico.config.fleet import DEFAULT_FILE, DatabaseAddress
 from pico.config.named_paths import private_paths
 from pico.errors import PicoError
 from pico.maintenance.archive import CONFIG, DATABASE, STATE, Manifest, write_archive
-from pico.maintenance.first_file import MARKER, last_domain, with_flags
+from pico.maintenance.backup_folder import NODE_TAG
+from pico.maintenance.database_url import files_in
+from pico.maintenance.first_file import MARKER, last_domain, settings_of
 from pico.maintenance.local_node import CONFIG_FILE, NodeSetup
-from pico.maintenance.settings_file import Value, with_setting, with_values_replaced
-from pico.node.fleet.database.backup import copy_database, create_database, summarize
+from pico.maintenance.settings_file import (
+    Value,
+    with_settings,
+    with_values_replaced,
+    with_variables_expanded,
+)
+from pico.node.fleet.database.backup import Summary, copy_database, create_database, summarize
 from pico.node.fleet.membership.mark import MARK_FILE
 from pico.node.fleet.releases.store import DEFAULT_DIRECTORY
-from pico.node.server.key_history import HISTORY
+from pico.node.server.backup_record import BACKUP_RECORD, BackupRecord, basis_of, record_file
+from pico.node.server.key_history import HISTORY, TOKEN_KEY, read_history
 from pico.node.server.node import with_ssh
+from pico.node.server.settings import settings_in_use
 
 #: The files in ``state_dir`` with the snapshot of the database, with the lock of its writer, and with the checksum of
 #: the archive that was restored there.
@@ -35,10 +47,18 @@ SNAPSHOT: Final = "archive.db"
 _LOCK: Final = "archive.lock"
 RESTORED: Final = "restored"
 
-#: What a backup leaves out of ``state_dir``: databases, unfinished files, locks, and what belongs to a process.
+#: What a backup leaves out of ``state_dir``: databases, unfinished files, locks, what belongs to a process or to this
+#: machine, and other backups.
 _LEFT_OUT: Final = re.compile(
     rf"({re.escape(DEFAULT_FILE)}|{re.escape(SNAPSHOT)}).*|(.*/)?\.[^/]*|.*\.lock|{RESTORED}|reload|lost\+found"
+    rf"|{re.escape(BACKUP_RECORD)}|{NODE_TAG}|.*\.backup(\.age)?"
 )
+
+#: The files in the home directory that PostgreSQL's client reads without being told.
+_HOME_FILES: Final = (".pgpass", ".pg_service.conf", ".postgresql")
+
+#: The settings that a node or its supervisor chooses by itself.
+_CHOSEN: Final = re.compile(r"workers|protected_mode|.*\.(max_connections|max_tunnels|max_handshakes)")
 
 #: What a further node gets of ``state_dir``. It learns everything else from the other nodes.
 _SHARED: Final = (FORMAT_FILE, HISTORY, "accounts", "certificates", DEFAULT_DIRECTORY)
@@ -52,25 +72,53 @@ _Entries = Iterator[tuple[str, IO[bytes]]]
 class Archiver:
     """Writes one archive.
 
-    :ivar warnings: what the archive lacks, and what else its reader should know.
+    :ivar missing: names what the node uses, and the archive lacks.
+    :ivar warnings: what else its reader should know.
+    :ivar records: describes the database in the archive; ``None`` if there is none.
     """
 
     def __init__(self, node: NodeSetup) -> None:
         """:raises PicoError: the settings are probably not those with which the node runs."""
+        self.missing = [*node.of_supervisor]
         self.warnings: list[str] = []
+        self.records: Summary | None = None
         self._node = node
         self._state = node.state_dir
         #: The files that the configuration names, by their names in the archive.
         self._files: dict[str, Path] = {}
+        self._in_urls: dict[str, str] = {}
         domain = last_domain(node.config.state_dir)
         if domain and not node.config.domain and not node.path:
             raise PicoError(f"the node in {self._state} has had the domain {domain}; add its file with -c, or --domain")
+        self._compare_settings()
 
-    def write_backup(self, output: IO[bytes]) -> None:
-        """:raises OSError: a file cannot be used."""
+    def _compare_settings(self) -> None:
+        node = self._node
+        known = settings_in_use(node.config)
+        lacking = [name for name in node.in_use if name not in known and not _CHOSEN.fullmatch(name)]
+        if essential := [name for name in ("domain", "cluster.secret_keys", "database.url") if name in lacking]:
+            raise PicoError(
+                f"the running node has {' and '.join(essential)}, but this command does not; name the node's file with "
+                "-c, and give the command the node's PICO_ variables"
+            )
+        self.missing += [f"the running node's setting {name}" for name in lacking]
+        may_have_secret = (self._state / TOKEN_KEY).exists() and not read_history(str(self._state)).standalone
+        if may_have_secret and not (node.in_use or node.path or node.config.cluster.secret_keys):
+            self.missing.append("the node's configuration file and cluster secret, if it has them")
+
+    def write_backup(self, output: IO[bytes], *, is_scheduled: bool = False) -> BackupRecord:
+        """Write a backup, and return what the node should note once the output is complete.
+
+        :raises OSError: a file cannot be used.
+        """
+        now = int(time.time())
+        record = BackupRecord(made=now, scheduled=now * is_scheduled, basis=basis_of(self._node.config))
+        record = record.after(record_file(self._state).read(), now)
         text = self._configuration({})
-        state = self._walk(self._state, "")
-        self._write(output, Manifest(kind="backup", version=__version__, created=int(time.time())), text, state)
+        state: dict[str, Path | bytes] = dict(self._walk(self._state, ""))
+        state[BACKUP_RECORD] = msgspec.json.encode(record)
+        self._write(output, Manifest(kind="backup", version=__version__, created=now), text, state)
+        return record
 
     def write_invitation(self, output: IO[bytes], seeds: list[str]) -> None:
         """:param seeds: the addresses of the cluster's nodes.
@@ -86,17 +134,19 @@ class Archiver:
         if with_ssh(config).ssh.active:
             settings["ssh.enabled"] = "true"
         text = self._configuration(settings)
-        state = chain.from_iterable(self._walk(self._state / name, name) for name in _SHARED)
+        state = dict(chain.from_iterable(self._walk(self._state / name, name) for name in _SHARED))
         self._write(output, Manifest(kind="node", version=__version__, created=int(time.time())), text, state)
 
-    def _write(self, output: IO[bytes], manifest: Manifest, text: str, state: _Entries) -> None:
+    def _write(self, output: IO[bytes], manifest: Manifest, text: str, state: Mapping[str, Path | bytes]) -> None:
+        state = {**state, **dict(self._releases())}
         folder = Path(self._node.path).absolute().parent
         manifest.copies.update({name: str(path) for name, path in self._files.items() if path != folder / name})
+        manifest.in_urls.update(self._in_urls)
+        manifest.missing.extend(self.missing)
         entries = chain[tuple[str, IO[bytes]]](
             [(CONFIG + CONFIG_FILE, io.BytesIO(text.encode()))],
             ((CONFIG + name, path.open("rb")) for name, path in self._files.items()),
-            state,
-            self._releases(),
+            _opened(state),
             # The snapshot comes last, so that it has every change that the files in state_dir remember.
             self._database() if manifest.kind == "backup" else (),
         )
@@ -108,26 +158,45 @@ class Archiver:
         """Return a configuration that has all settings of the node, and that names only files beside itself."""
         node = self._node
         config = node.config
+        text = node.text if node.path else MARKER + "\n"
         if node.has_variables:
-            self.warnings.append(f"the archive lacks the variables in {node.path}, and the files that they name")
-        text = with_flags(node.text if node.path else MARKER + "\n", node.overrides)
+            text = with_variables_expanded(text, node.environment)
+        text = with_settings(text, settings_of(node.overrides))
         changes: dict[str, Value | None] = {"state_dir": None, **settings}
         if node.database is not None and node.database.path:
             changes |= {"database.url": None, "database.url_file": None}
         if os.path.isabs(config.fleet.releases):
             changes["fleet.releases"] = None
-        for dotted, value in changes.items():
-            text = with_setting(text, dotted, value)
+        text = with_settings(text, changes)
         named = {*node.loaded.files.values(), *private_paths(config), config.cluster.tls.root_cas} - {config.log.path}
         files = {Path(each).absolute() for each in named if os.path.isfile(each)}
         # The files that are beside the configuration keep their names.
         self._files = {path.name: path for path in sorted(files) if path.parent == Path(node.path).absolute().parent}
         self._files.pop(CONFIG_FILE, None)
+        self.missing += sorted(each for each in named if each and not os.path.exists(each))
+        self._add_files_of_database()
         return with_values_replaced(text, lambda value: self._relocate(value, files))
+
+    def _add_files_of_database(self) -> None:
+        database = self._node.database
+        if database is None or not database.url:
+            return
+        for path in files_in(database.url):
+            self._add_file_in_url(path)
+        home = Path(self._node.environment.get("HOME", "/"))
+        self.missing += [str(home / name) for name in _HOME_FILES if os.path.exists(home / name)]
+
+    def _add_file_in_url(self, path: str) -> None:
+        if os.path.isfile(path):
+            self._in_urls[path] = self._name_of(Path(path).absolute())
+        else:
+            self.missing.append(path)
 
     def _relocate(self, value: str, files: set[Path]) -> str:
         """Return the names in the archive for a value that names files; any other value stays."""
         folder = Path(self._node.path).absolute().parent
+        if value.startswith("file:///"):
+            self._add_file_in_url(unquote(urlsplit(value).path))
         for parts in ([value], value.split(",")):
             paths = [folder / each.strip() for each in parts]
             if files.issuperset(paths):
@@ -142,13 +211,13 @@ class Archiver:
 
     # The state
 
-    def _releases(self) -> _Entries:
+    def _releases(self) -> Iterator[tuple[str, Path]]:
         location = self._node.config.fleet.releases
         if os.path.isabs(location):
             yield from self._walk(Path(location), DEFAULT_DIRECTORY, is_named=True)
 
-    def _walk(self, path: Path, name: str, *, is_named: bool = False) -> _Entries:
-        """Yield the files at or below a path. Each is replaced as a whole, so an open file is complete.
+    def _walk(self, path: Path, name: str, *, is_named: bool = False) -> Iterator[tuple[str, Path]]:
+        """Yield the files at or below a path, each with its name.
 
         :param name: the path's name below ``state_dir``.
         :param is_named: whether the path is the value of ``fleet.releases``.
@@ -163,12 +232,12 @@ class Archiver:
         with suppress(FileNotFoundError):  # The node has just deleted it.
             if path.is_symlink() and path.lstat().st_uid not in (0, path.stat().st_uid):
                 # Root would otherwise read any file for the node's account.
-                self.warnings.append(f"the archive lacks {path}, because that link leads to a file of another user")
+                self.missing.append(f"{path}, which is a link to a file of another user")
             elif path.is_dir():
                 for child in sorted(os.listdir(path)):
                     yield from self._walk(path / child, f"{name}/{child}".removeprefix("/"))
             elif path.is_file() and not is_database:
-                yield STATE + name, path.open("rb")
+                yield name, path
 
     def _database(self) -> _Entries:
         address = self._node.database
@@ -182,7 +251,15 @@ class Archiver:
             create_database(address)
         with snapshot_file(self._state) as snapshot:
             copy_database(address, DatabaseAddress(path=str(snapshot)), replace=False)
+            self.records = summarize(DatabaseAddress(path=str(snapshot)))
             yield DATABASE, snapshot.open("rb")
+
+
+def _opened(state: Mapping[str, Path | bytes]) -> _Entries:
+    """Open the files of ``state_dir``. Each is replaced as a whole, so an open file is complete."""
+    for name, source in state.items():
+        with suppress(FileNotFoundError):  # The node has just deleted it.
+            yield STATE + name, io.BytesIO(source) if isinstance(source, bytes) else source.open("rb")
 
 
 @contextmanager

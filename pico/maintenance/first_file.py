@@ -15,14 +15,16 @@ from pathlib import Path
 from typing import Final
 
 from pico.base.state_files import is_missing
+from pico.config.faults import InvalidConfig
 from pico.config.server import ServerConfig
+from pico.config.text import decode_config
 from pico.maintenance.local_node import CONFIG_FILE, SECRET_FILE, rewrite
-from pico.maintenance.settings_file import with_setting
+from pico.maintenance.settings_file import Value, content_of, with_settings
 from pico.node.server.key_history import TOKEN_KEY, note_standalone
 from pico.node.server.node import with_ssh
 from pico.node.server.own_keys import AGENT_COMMAND, read_token_key
 
-#: The first line of a file in which ``pico service install`` may change settings.
+#: The first line of a new file.
 MARKER: Final = "# Pico's node. After a change, run 'pico reload'. 'pico config docs' describes all settings."
 
 _DOMAIN: Final = """
@@ -55,10 +57,13 @@ ssh:
 """
 
 
-def is_own_file(path: Path) -> bool:
-    """Return whether ``pico service install`` has written a configuration file."""
-    with suppress(OSError):
-        return path.read_text(encoding="utf-8", errors="replace").startswith(MARKER)
+def is_file_of_node(path: Path) -> bool:
+    """Return whether a configuration file is that of a public node, and not, for example, the package's sample."""
+    with suppress(OSError, UnicodeError):
+        text = decode_config(path.read_bytes())
+        with suppress(InvalidConfig):
+            return MARKER in text or bool(content_of(text).get("domain"))
+        return True  # Loading the file reports its mistake.
     return False
 
 
@@ -82,18 +87,19 @@ def write_first_file(directory: Path, flags: Mapping[str, str], config: ServerCo
         text += _API
     if with_ssh(config, is_new=has_own_key and is_missing(state / TOKEN_KEY)).ssh.active:
         text += _SSH
-    rewrite(directory / CONFIG_FILE, with_flags(text, flags))
+    rewrite(directory / CONFIG_FILE, with_settings(text, settings_of(flags)))
 
 
-def with_flags(text: str, flags: Mapping[str, str]) -> str:
-    """Return the text of a configuration with the settings of some flags. An empty flag removes its setting."""
+def settings_of(flags: Mapping[str, str]) -> dict[str, Value | None]:
+    """Return the changes that put some flags into a configuration file. An empty flag removes its setting."""
+    settings: dict[str, Value | None] = {}
     for dotted, value in flags.items():
-        text = with_setting(text, dotted, value or None)
+        settings[dotted] = value or None
         if value:
             # A secret is either set directly or read from a file.
             other = dotted.removesuffix("_file") if dotted.endswith("_file") else f"{dotted}_file"
-            text = with_setting(text, other, None)
-    return text
+            settings[other] = None
+    return settings
 
 
 def last_domain(state_dir: str) -> str:

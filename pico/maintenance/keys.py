@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import shutil
 import time
 from collections.abc import Iterator, Sequence
+from pathlib import Path
 from typing import Final
 
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
@@ -13,12 +13,17 @@ from twisted.internet.task import Clock
 
 from pico.base.state_files import Saver, dry_run, is_missing, write_private
 from pico.config.cluster import FormerKeys
+from pico.config.exposure import with_domain
 from pico.config.keys import keys_of
 from pico.config.server import ServerConfig
 from pico.errors import PicoError
 from pico.maintenance.local_node import NO_SECRET, NodeSetup, rewrite
+from pico.node.acme.account_files import AccountFiles, RetiredKeys
+from pico.node.acme.authority import directories
+from pico.node.acme.messages import DNSRecord
 from pico.node.acme.store import CertificateStore
 from pico.node.fleet.operator_key import OPERATOR_KEY
+from pico.node.server.certificates import uses_automatic_certificates
 from pico.node.server.key_history import (
     FLEET_KEY,
     SSH_HOST_KEY,
@@ -38,6 +43,7 @@ class Secrets:
     """The secrets of a node. Each change takes effect with the node's next reload.
 
     :ivar current: the secrets in the file. The node signs with the first, and accepts all of them.
+    :ivar authorities: the CAs from which the node gets automatic certificates.
     """
 
     def __init__(self, node: NodeSetup) -> None:
@@ -50,6 +56,9 @@ class Secrets:
         if _SETTING not in node.loaded.files:
             raise PicoError(f"this command can change only a file; move the node's secrets to {_SETTING}")
         self._path = node.loaded.files[_SETTING]
+        self._accounts = AccountFiles(self._state, lambda: cluster_keys(self.current, node.config.cluster.name))
+        has_accounts = uses_automatic_certificates(with_domain(node.config))
+        self.authorities = directories(node.config.acme) if has_accounts else ()
 
     @property
     def history(self) -> KeyHistory:
@@ -62,6 +71,15 @@ class Secrets:
 
     def fingerprint(self, secret: str) -> str:
         return fingerprint_of(cluster_keys([secret], self._node.config.cluster.name)[0])
+
+    def is_stale(self, secret: str) -> bool:
+        """Return whether a secret belongs to an earlier rotation, so that using it would give the node no new key."""
+        if secret == self.current[0]:
+            return not self.has_former
+        return self.fingerprint(secret) in self.history.secrets
+
+    def _replaced(self, secrets: Sequence[str]) -> tuple[str, ...]:
+        return tuple(dict.fromkeys([*self.history.secrets, *map(self.fingerprint, secrets)]))
 
     def accept(self, secret: str) -> None:
         """Accept a new secret, without signing with it yet."""
@@ -79,24 +97,37 @@ class Secrets:
             host_key = key.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption()).decode()
         former = config.cluster.former_keys
         former = FormerKeys(former.token, former.fleet, former.visitors, host_key)
-        change_history(self._state, lambda history: replace(history, former=former, rotated=time.time()))
+        replaced = self._replaced(self.current[:1])
+        change_history(
+            self._state, lambda history: replace(history, former=former, rotated=time.time(), secrets=replaced)
+        )
         self._write([secret, *(each for each in self.current if each != secret)])
 
-    def retire(self) -> None:
-        """Forget all keys but the first secret, and replace what was made with them or stored beside them."""
+    def retire(self) -> list[Path]:
+        """Forget all keys but the first secret, and replace what was made with them or stored beside them.
+
+        :return: the deleted files of ACME accounts that the node cannot end, because it no longer uses their CAs.
+        """
+        abandoned = self._accounts.retire(self.authorities)
         for name in (OPERATOR_KEY, FLEET_KEY):
             (self._state / name).unlink(missing_ok=True)
         if not is_missing(self._state / SSH_HOST_KEY):
             write_private(self._state / SSH_HOST_KEY, b"")  # Without the file, SSH could be turned off.
-        if not is_missing(self._state / "accounts"):
-            shutil.rmtree(self._state / "accounts")
         stores = [
             CertificateStore(self._state / name, Saver(Clock())) for name in ("certificates", "test-certificates")
         ]
-        certificates = tuple(issued.fingerprint for store in stores for issued in store.load())
+        certificates = [each.fingerprint for store in stores for each in (*store.load_replaced(), *store.load())]
+        replaced = self._replaced(self.current[1:])
         change_history(
             self._state,
-            lambda history: KeyHistory(rotated=history.rotated, retired=time.time(), certificates=certificates),
+            lambda history: replace(
+                history.with_certificates(certificates),
+                standalone="",
+                former=FormerKeys(),
+                retired=time.time(),
+                secrets=replaced,
+                ended=int(history.rotated),
+            ),
         )
         with dry_run():
             config, _ = with_own_keys(self._config())
@@ -104,6 +135,21 @@ class Secrets:
             write_agent_command(config, time.time())
         # This comes last, so that an interrupted call leaves something to retire.
         self._write(self.current[:1])
+        return abandoned
+
+    def retired_accounts(self) -> list[RetiredKeys]:
+        """Return what the node still has to do at each CA."""
+        return list(map(self._accounts.load_retired, self.authorities))
+
+    def dns_records(self) -> list[DNSRecord]:
+        """Return the records that permit the present accounts to get certificates, if the node needs any."""
+        config = with_domain(self._node.config)
+        if config.acme.challenge != "dns-persist-01":
+            return []
+        entries = [*config.proxy.domains, *(each for tenant in config.tenants for each in tenant.domains)]
+        domains = dict.fromkeys(each.partition("=")[0].removeprefix("*.") for each in entries)
+        accounts = [each for each in map(self._accounts.load, self.authorities) if each.url]
+        return [record for account in accounts for domain in domains for record in account.records(domain)[:1]]
 
     def _config(self) -> ServerConfig:
         config = self._node.config

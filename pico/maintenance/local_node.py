@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
@@ -19,7 +19,7 @@ from pico.config.kinds import Kind
 from pico.config.load import Loaded
 from pico.config.server import ServerConfig
 from pico.errors import PicoError
-from pico.maintenance.settings_file import Value, with_setting
+from pico.maintenance.settings_file import Value, with_settings
 
 #: The directory of a system's node, and the names of the files in it that commands write.
 SYSTEM_DIRECTORY: Final = "/etc/pico"
@@ -28,8 +28,19 @@ SECRET_FILE: Final = "secret"
 DATABASE_FILE: Final = "database"
 
 NO_SECRET: Final = (
-    "the node has no cluster secret; run 'pico service install server' again, which adds one; without systemd, set "
-    "cluster.secret_keys_file to a file with the output of 'openssl rand -hex 32', and restart the node"
+    "the node has no cluster secret; set cluster.secret_keys_file to a file with the output of 'openssl rand -hex 32', "
+    "and restart the node; a service without a configuration file gets both from 'pico service install server'"
+)
+
+#: Names in a state directory that only a node creates. An agent of the same user has the same default directory.
+_NODE_FILES: Final = (
+    "token.key",
+    "fleet",
+    "facts",
+    "certificates",
+    "revocations.json",
+    "neighbours.json",
+    "ssh-host-key",
 )
 
 
@@ -41,6 +52,9 @@ class NodeSetup:
     :ivar text: the content of that file.
     :ivar overrides: the settings from its flags and variables, by their dotted paths.
     :ivar has_variables: whether the file refers to environment variables.
+    :ivar environment: its environment variables.
+    :ivar of_supervisor: names what systemd gives to the node besides its settings.
+    :ivar in_use: the names of the settings that the running node has; empty if it could not be asked.
     """
 
     path: str
@@ -48,6 +62,9 @@ class NodeSetup:
     loaded: Loaded[ServerConfig] = attrs.field(repr=False)
     overrides: Mapping[str, str] = attrs.field(factory=dict, repr=False)
     has_variables: bool = False
+    environment: Mapping[str, str] = attrs.field(factory=dict, repr=False)
+    of_supervisor: Sequence[str] = ()
+    in_use: Sequence[str] = ()
 
     @property
     def config(self) -> ServerConfig:
@@ -62,6 +79,27 @@ class NodeSetup:
         if not os.access(path, os.R_OK | os.W_OK):
             raise PicoError(f"this user cannot use {path}; run this command with sudo")
         return Path(path)
+
+    @property
+    def names_state_dir(self) -> bool:
+        """Whether ``state_dir`` is a setting, and not the default of whoever runs the command."""
+        return self.loaded.origins.get("state_dir") not in ("HOME", "XDG_STATE_HOME")
+
+    def check_has_run(self) -> None:
+        """Raise :class:`PicoError` unless the files show that this node has used ``state_dir``."""
+        from pico.node.server.own_keys import derived_token_keys, read_token_key  # They take long to import.
+
+        state = self.state_dir
+        has_own_key = self.config.domain and not self.config.upstream.auth.required
+        if has_own_key and self.config.cluster.secret_keys and not self.names_state_dir:
+            # This user may once have tried another node.
+            has_run = read_token_key(state) in derived_token_keys(self.config)
+        elif not has_own_key and self.path and self.names_state_dir:
+            has_run = True  # Such a node may never have written a file.
+        else:
+            has_run = any((state / name).exists() for name in _NODE_FILES)
+        if not has_run:
+            raise PicoError(f"the node has no state in {state}; use sudo, or name its folder with --state-dir")
 
     @property
     def database(self) -> DatabaseAddress | None:
@@ -80,12 +118,10 @@ class NodeSetup:
         """
         if not self.path:
             raise PicoError("the node has no configuration file; run 'pico service install server' again to get one")
-        text = self.text
-        for dotted, value in settings.items():
+        for dotted in settings:
             if dotted in self.overrides:
                 raise PicoError(f"a flag or a variable of the node sets {dotted}; move that setting to {self.path}")
-            text = with_setting(text, dotted, value)
-        return text
+        return with_settings(self.text, settings, has_variables=self.has_variables)
 
 
 def absolute_flags(flags: Mapping[str, str], directory: str) -> dict[str, str]:
@@ -101,14 +137,14 @@ def absolute_flags(flags: Mapping[str, str], directory: str) -> dict[str, str]:
     return found
 
 
-def rewrite(path: Path | str, text: str) -> None:
+def rewrite(path: Path | str, text: str | bytes) -> None:
     """Atomically replace a file, which keeps its owner and its permissions. A new file is private.
 
     :raises PicoError: the file is unchanged.
     """
     target = Path(path).resolve()
     with explaining_errors(), replacing(target, target.stat() if target.exists() else None) as file:
-        file.write(text.encode())
+        file.write(text.encode() if isinstance(text, str) else text)
 
 
 @contextmanager

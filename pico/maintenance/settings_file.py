@@ -1,44 +1,76 @@
-"""Changes single settings in the text of a configuration file, and keeps its comments and layout. No I/O."""
+"""Changes single settings in the text of a configuration file, and keeps its comments and layout. No I/O.
+
+The node's own parser reads the text, and checks each result. A change that cannot be made in place, for example in a
+section that an alias shares, writes all settings anew below the file's comments.
+"""
 
 from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Iterator, Sequence
+from base64 import b64encode
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from typing import Any, Final
 
 import yaml
 
-from pico.errors import PicoError
+from pico.config.faults import Fault, InvalidConfig
+from pico.config.file_reader import Listing, Node, Section
+from pico.config.text import encode_secret, is_text
+from pico.config.yaml import Variables, compose, read, with_plain_spaces
 
 Value = str | Sequence[str]
 
 #: Text that means itself in YAML without quotes.
 _PLAIN: Final = re.compile(r"(?!null\Z)[\w/][\w./-]*", re.IGNORECASE | re.ASCII)
 
+#: The characters that JSON leaves as they are, but that mean something else in YAML or to ``config.expand_env``.
+_ESCAPED: Final = re.compile("[$\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff]")
+
 
 def with_setting(text: str, dotted: str, value: Value | None) -> str:
     """Return the text with a new value for a setting, or with ``None`` without that setting.
 
-    :raises PicoError: the file is written in a way that this function cannot change, for example with anchors.
+    :raises InvalidConfig: the text is not valid YAML.
     """
     path = dotted.split(".")
-    try:
-        changed = _edit(text, path, value)
-        expected = _content(text)
-        _assign(expected, path, value)
-        if _content(changed) == _without_empty(expected):
-            return changed
-    except (yaml.YAMLError, AttributeError, TypeError):
-        pass
-    raise PicoError(f"cannot change {dotted} in the configuration file; write that section without anchors or tags")
+    expected = content_of(text)
+    if not _assign(expected, path, value):
+        return text
+    changed = _edit(with_plain_spaces(text), path, value)
+    with suppress(InvalidConfig):
+        if _without_empty(content_of(changed)) == _without_empty(expected):
+            return re.sub(r"\r?\n", "\r\n", changed) if "\r\n" in text else changed
+    return _written_anew(text, expected)
+
+
+def with_settings(text: str, settings: Mapping[str, Value | None], *, has_variables: bool = False) -> str:
+    """Call :func:`with_setting` for several settings.
+
+    :param has_variables: whether the node reads the file with ``config.expand_env``.
+    """
+    if has_variables:
+        variables = Variables(text, {})
+        return variables.without_markers(with_settings(variables.text, settings))
+    for dotted, value in settings.items():
+        text = with_setting(text, dotted, value)
+    return text
+
+
+def with_variables_expanded(text: str, environment: Mapping[str, str]) -> str:
+    """Return a text with the same settings that needs no environment variables."""
+    variables = Variables(text, environment)
+    if variables.text == text:
+        return text
+    return _written_anew(text, content_of(variables.text, variables))
 
 
 def with_values_replaced(text: str, replace: Callable[[str], str]) -> str:
     """Return the text with each value, but no key, passed through a function."""
-    root = yaml.compose(text, yaml.BaseLoader)
+    text = with_plain_spaces(text)
     # An alias refers to a node that occurs earlier.
-    scalars = {node.start_mark.index: node for node in _scalars(root)}
+    scalars = {node.start_mark.index: node for node in _scalars(compose(text))}
     for start in sorted(scalars, reverse=True):
         node = scalars[start]
         new = replace(node.value)
@@ -46,6 +78,44 @@ def with_values_replaced(text: str, replace: Callable[[str], str]) -> str:
             anchor = re.match(r"&\S+\s+", text[start:])
             text = text[: start + (anchor.end() if anchor else 0)] + _format(new) + text[_end(text, node) :]
     return text
+
+
+def content_of(text: str, variables: Variables | None = None) -> Any:
+    """Return the settings as dictionaries, lists and strings, with ``None`` for a missing value.
+
+    :raises InvalidConfig: the text is not valid YAML.
+    """
+    faults: list[Fault] = []
+    root = read(text, "the configuration file", faults, variables)
+    if faults:
+        raise InvalidConfig(faults)
+    return _as_builtins(root)
+
+
+def _as_builtins(node: Node) -> Any:
+    if isinstance(node, Section):
+        return {key: _as_builtins(value) for key, (_, value) in node.items.items()}
+    if isinstance(node, Listing):
+        return list(map(_as_builtins, node.items))
+    return None if node.empty else node.text
+
+
+def _written_anew(text: str, content: Mapping[str, Any]) -> str:
+    lines = (line.strip("\ufeff \t") for line in text.splitlines())
+    comments = [line for line in lines if line.startswith("#")]
+    return "\n".join([*comments, *_lines_of(content), ""])
+
+
+def _lines_of(section: Mapping[str, Any]) -> Iterator[str]:
+    for key, value in section.items():
+        if value and isinstance(value, dict):
+            yield f"{_format(key)}:"
+            yield from (f"  {line}" for line in _lines_of(value))
+        elif value and isinstance(value, list):
+            yield f"{_format(key)}:"
+            yield from (f"  - {_format(item)}" for item in value)
+        else:
+            yield f"{_format(key)}: {_format(value)}"
 
 
 def _scalars(node: yaml.Node | None) -> Iterator[yaml.ScalarNode]:
@@ -60,7 +130,7 @@ def _scalars(node: yaml.Node | None) -> Iterator[yaml.ScalarNode]:
 
 
 def _edit(text: str, path: Sequence[str], value: Value | None) -> str:
-    section = yaml.compose(text, yaml.BaseLoader)
+    section = compose(text)
     if not isinstance(section, yaml.MappingNode):
         return text if value is None else text.rstrip() + _block(path, value, 0) + "\n"
     while True:
@@ -114,14 +184,18 @@ def _flow(path: Sequence[str], value: Value) -> str:
     return f"{{{path[0]}: {_flow(path[1:], value)}}}" if path else _format(value)
 
 
-def _format(value: Value) -> str:
+def _format(value: Value | Mapping[str, Any] | None) -> str:
+    if value is None:
+        return "null"
+    if isinstance(value, Mapping):
+        return "{" + ", ".join(f"{_format(key)}: {_format(each)}" for key, each in value.items()) + "}"
     if not isinstance(value, str):
         return f"[{', '.join(map(_format, value))}]"
-    return value if _PLAIN.fullmatch(value) else json.dumps(value, ensure_ascii=False)
-
-
-def _content(text: str) -> Any:
-    return _without_empty(yaml.load(text, yaml.BaseLoader) or {})
+    if not is_text(value):
+        return f"!!binary {b64encode(encode_secret(value)).decode()}"
+    if _PLAIN.fullmatch(value):
+        return value
+    return _ESCAPED.sub(lambda found: f"\\u{ord(found[0]):04x}", json.dumps(value, ensure_ascii=False))
 
 
 def _without_empty(content: Any) -> Any:
@@ -129,13 +203,16 @@ def _without_empty(content: Any) -> Any:
     if not isinstance(content, dict):
         return content
     values = {key: _without_empty(value) for key, value in content.items()}
-    return {key: value for key, value in values.items() if value not in ("", {})}
+    return {key: value for key, value in values.items() if value not in (None, {})}
 
 
-def _assign(content: Any, path: Sequence[str], value: Value | None) -> None:
+def _assign(content: Any, path: Sequence[str], value: Value | None) -> bool:
+    """Change a setting in the result of :func:`content_of`, and return whether it had another value."""
     for name in path[:-1]:
-        content = content.setdefault(name, {})
-    if value is None:
-        content.pop(path[-1], None)
-    else:
+        if not isinstance(content.get(name), dict):
+            content[name] = {}
+        content = content[name]
+    former = content.pop(path[-1], None)
+    if value is not None:
         content[path[-1]] = value if isinstance(value, str) else list(value)
+    return bool(content.get(path[-1]) != former)

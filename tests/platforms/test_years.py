@@ -92,9 +92,7 @@ class YearsTests(WorldTestCase):
         with self.traffic(token, "acme"):
             self.add_login(first)
             self.sign_in(_OLD)
-            recipient = first.type("age-keygen -o key.txt").split()[-1]
-            pipe = f"sudo pico backup - | age -r {recipient} > new.age"
-            first.type(f"bash -o pipefail -c '{pipe}' && mv new.age pico.backup.age")
+            self.back_up_daily(first)
             self.paste(self.invite(first, "globex"), "globex")
             self.wait_for(token, "globex")
 
@@ -181,6 +179,19 @@ class YearsTests(WorldTestCase):
         button = re.search(r'href="([^"]+)"[^>]*>Sign in<', run(f"{browser} --data sub=sam '{form}'"))
         run(f"{browser} '{unescape(button[1])}'")
         self.assertEqual(login.wait(), 0, login.log)
+
+    def back_up_daily(self, server):
+        recipient = server.type("age-keygen -o key.txt").split()[-1]
+        install = "pico service install backup /var/backups/pico --encrypt-to"
+        self.assertIn("nothing is installed", server.machine.try_run(f"{install} age1wrong").stderr)
+        self.assertIn("a fleet with 1 agent", server.type(f"sudo {install} {recipient}"))
+        self.assertRegex(server.machine.try_run(f"{install} age1wrong").stderr, "(?s)cannot encrypt.*previous timer")
+        server.type("sudo pico service restart backup")
+        self.assertIn("next backup: ", server.type("sudo pico service status backup"))
+        _, latest = sorted(server.machine.root.inside("/var/backups/pico").iterdir())
+        shutil.copyfile(latest, server.home / "pico.backup.age")
+        self.assertIn("agents: 1", server.type("age -d -i key.txt pico.backup.age | pico restore --check -"))
+        self.assertIn("no longer expect", server.type("sudo pico service uninstall backup"))
 
     def rebuild(self, lost, token):
         spare = self.computer()

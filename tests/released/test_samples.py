@@ -22,7 +22,7 @@ from pico.config.agent import AgentConfig
 from pico.config.exposure import with_addresses
 from pico.config.load import Profiles, load
 from pico.config.server import ServerConfig
-from pico.node.acme.account import AccountFiles
+from pico.node.acme.account_files import AccountFiles
 from pico.node.acme.store import CertificateStore
 from pico.node.cluster.neighbours import Neighbours
 from pico.node.server.key_history import HISTORY
@@ -148,6 +148,6 @@ class SampleTests(SynchronousTestCase):
             store = CertificateStore(state / "certificates", Saver(Clock()))
             self.assertEqual({each.name for each in store.load()}, {DOMAIN, f"my-http.{DOMAIN}"})
             self.assertEqual(list(store.load_orders().full_at), [DOMAIN])
-            self.assertEqual(AccountFiles(state, b"").load(AUTHORITY).issuers, (ISSUER,))
+            self.assertEqual(AccountFiles(state).load(AUTHORITY).issuers, (ISSUER,))
             self.assertIn(EndpointKey(DEFAULT_TENANT, "my-tls"), KnownEndpoints(state / "tls-endpoints.json", Clock()))
             self.assertEqual((needs_new_tokens, contents(state), events.events), (False, contents(sample), []))

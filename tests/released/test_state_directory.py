@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.base.names import DEFAULT_TENANT, EndpointKey
 from pico.base.state_files import Saver
 from pico.config.server import ServerConfig
-from pico.node.acme.account import AccountFiles
+from pico.node.acme.account_files import AccountFiles
 from pico.node.acme.store import CertificateStore
 from pico.node.server.key_history import HISTORY
 from pico.node.server.own_keys import with_own_keys
@@ -33,7 +33,7 @@ class StateDirectoryTests(SynchronousTestCase):
         store = CertificateStore(directory / "certificates", Saver(Clock()))
         self.assertEqual([each.name for each in store.load()], ["my-app.example.test"])
         self.assertEqual(list(store.load_orders().full_at), ["example.test"])
-        account = AccountFiles(directory, b"").load("https://127.0.0.1:14000/dir")
+        account = AccountFiles(directory).load("https://127.0.0.1:14000/dir")
         self.assertEqual(account.issuers, ("pebble.letsencrypt.org",))
         known = KnownEndpoints(directory / "tls-endpoints.json", Clock())
         self.assertIn(EndpointKey(DEFAULT_TENANT, "my-tls"), known)

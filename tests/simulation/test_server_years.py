@@ -9,10 +9,12 @@ from __future__ import annotations
 import random
 import shutil
 from collections import Counter
+from functools import partial
 
 from msgspec.structs import replace
 
 from pico.errors import ConfigError
+from pico.maintenance.restore import mark_as_rebuilt
 from pico.node.fleet.database.backup import copy_database
 from pico.node.fleet.membership.ledger import CHECK_INTERVAL
 from tests.seeds import seeded
@@ -129,7 +131,9 @@ class Operator:
         self.machine.crash()
         shutil.rmtree(self.fleet.directory / "a")
         shutil.copytree(self.fleet.directory / "saved", self.fleet.directory / "a")
-        copy_database(self._saved_database, self.fleet.database, replace=True, backup_time=NOW + self.now)
+        copy_database(
+            self._saved_database, self.fleet.database, replace=True, finish=partial(mark_as_rebuilt, NOW + self.now)
+        )
         self.machine.config = self._saved_config
         self.recorded = dict(self._saved_hosts)
         self.machine.start()

@@ -11,6 +11,7 @@ import tempfile
 from contextlib import suppress
 from pathlib import Path
 from unittest import SkipTest
+from urllib.parse import quote
 
 from tests.system.processes import DEADLINE, eventually, free_port
 
@@ -73,6 +74,22 @@ class PostgreSQL:
             self._process.send_signal(signal.SIGQUIT)
             self._process.wait(DEADLINE)
             self._process = None
+
+    def query(self, sql: str) -> list[str]:
+        """Run a statement, and return the lines of its result."""
+        command = [_program("psql"), "--no-align", "--tuples-only", f"--command={sql}", self.url]
+        return subprocess.run(command, check=True, capture_output=True, text=True).stdout.splitlines()
+
+    def change_password(self, password: str) -> None:
+        self.query(f"ALTER USER pico PASSWORD '{password}'")
+        self.url = f"postgresql://pico:{quote(password, safe='')}@{self._host}:{self.port}/postgres"
+        (self.directory / "password").write_text(password)
+
+    @property
+    def flags(self) -> list[str]:
+        """The flags that name the database and its present password."""
+        url = f"postgresql://pico@{self._host}:{self.port}/postgres"
+        return [f"--database={url}", f"--password-file={self.directory / 'password'}"]
 
     def dump(self) -> str:
         """Return SQL statements that create the tables with their rows."""

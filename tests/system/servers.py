@@ -8,6 +8,8 @@ import shlex
 import shutil
 from unittest import SkipTest
 
+import yaml
+
 from pico.config.server import ServerConfig
 from pico.maintenance.first_file import write_first_file
 from pico.maintenance.settings_file import with_setting
@@ -64,7 +66,10 @@ class Server:
 
     @property
     def admin(self):
-        return "http://" + self.file.read_text().partition("admin:\n  bind_addr: ")[2].split()[0].strip('"')
+        return f"http://127.0.0.1:{self.port_of('admin')}"
+
+    def port_of(self, section):
+        return int(yaml.safe_load(self.file.read_text())[section]["bind_addr"].rpartition(":")[2])
 
     def reload(self):
         return self.attempt("reload", self.program.pid)
@@ -101,15 +106,27 @@ class ServerTestCase(SystemTestCase):
         ports = {f"{name}.bind_addr": f"127.0.0.1:{free_port()}" for name in ("admin", "upstream", "cluster.gossip")}
         return {**ports, "proxy.bind_addr": f"127.0.0.1:{proxy or free_port()}", "proxy.redirect_addr": None}
 
-    def first_server(self, *, has_secret=True):
+    def first_server(self, *, has_secret=True, settings=None):
         """Start a node with the files that ``pico service install server --domain`` writes."""
         server = Server(self, "first")
         server.file.parent.mkdir(parents=True)
         flags = {"domain": OLD, "proxy.tls.cert": self.certificate[0], "proxy.tls.key": self.certificate[1]}
         write_first_file(server.file.parent, flags, ServerConfig(domain=OLD, state_dir=str(server.state)))
-        server.set({**self.own_ports(self.port), "grace_period": "5s"})
+        server.set({**self.own_ports(self.port), "grace_period": "5s", **(settings or {})})
         if not has_secret:
             server.set({"cluster.secret_keys_file": None, "cluster.tls.derived": None})
+        server.start()
+        return server
+
+    def further_server(self, first, name):
+        """Invite and start another node."""
+        archive = self.testbed.directory / "node.pico"
+        first.run("cluster", "invite", archive)
+        server = Server(self, name)
+        self.assertEqual(server.restore(archive).returncode, 0)
+        gossip = f":{free_port()}"
+        server.set({**self.own_ports(), "cluster.gossip.bind_addr": gossip})
+        server.set({"cluster.gossip.advertise_addr": f"127.0.0.1{gossip}"})
         server.start()
         return server
 

@@ -26,7 +26,7 @@ from pico.config.server import ACME
 from pico.errors import ListenError
 from pico.net.listening import listen_tcp
 from pico.net.tls_endpoint import hosts_of
-from pico.node.acme.account import AccountFiles
+from pico.node.acme.account_files import AccountFiles
 from pico.node.acme.authority import Authorities, make_authorities
 from pico.node.acme.dns import ChallengeServer, listen
 from pico.node.acme.messages import Challenge, OrderFailed, make_alpn_certificate
@@ -124,7 +124,7 @@ class AuthorityTests(TestCase):
             eab_key_id=eab[0],
             eab_key=eab[1],
         )
-        authorities = make_authorities(HOST, CLOCK, config, AccountFiles(self.testbed.directory / "state", b""))
+        authorities = make_authorities(HOST, CLOCK, config, AccountFiles(self.testbed.directory / "state"))
         self.addCleanup(authorities.close)
         return authorities
 

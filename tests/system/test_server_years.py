@@ -7,7 +7,7 @@ import stat
 
 from tests.platforms.releases import losing_no_request
 from tests.system.postgres import PASSWORD, PostgreSQL
-from tests.system.processes import eventually, free_port
+from tests.system.processes import eventually
 from tests.system.servers import NEW, OLD, Server, ServerTestCase
 
 
@@ -72,17 +72,9 @@ class ServerYearsTests(ServerTestCase):
         said = first.run("cluster", "init", f"--database={url}", f"--password-file={password}", "--address=127.0.0.1")
         self.assertNotIn(PASSWORD, said + first.file.read_text())
         self.assertEqual(list(first.state.glob("fleet/fleet.db*")), [])
-        archive = self.testbed.directory / "node.pico"
-        first.run("cluster", "invite", archive)
-        second = Server(self, "second")
-        self.assertEqual(second.restore(archive).returncode, 0)
-        port = free_port()
-        gossip = f":{free_port()}"
-        second.set({**self.own_ports(port), "cluster.gossip.bind_addr": gossip})
-        second.set({"cluster.gossip.advertise_addr": f"127.0.0.1{gossip}"})
-        second.start()
+        second = self.further_server(first, "second")
         self.assertIn("acme/hq", second.run("fleet", "list"))
-        return second, port
+        return second, second.port_of("proxy")
 
     def move(self, *servers):
         servers[0].set({"domain": NEW})

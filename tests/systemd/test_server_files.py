@@ -48,6 +48,8 @@ class ServerFileTests(UserCase):
         self.assertEqual(self.status_of(token), "200")
         self.assertIn("ready", self.by_sudo("status"))
 
+        file = self.machine.root.inside("/etc/pico/pico.yaml")
+        file.write_bytes("# Zürich\n\t\n".encode("cp1252") + file.read_bytes().partition(b"\n")[2])
         self.assertIn("now in former_domains", self.by_sudo("service install server --domain example.org"))
         before = self.shell("cat /etc/pico/pico.yaml")
         self.assertIn("previous service is restored", self.attempt("service install server --proxy.tls.key=/x").stderr)

@@ -211,6 +211,17 @@ _LOAD = (
         ('pico_fleet_unknown_agents{instance=~"$node"}', "{{instance}} unknown"),
     ),
     lines(
+        "Hours since the last backup",
+        "Any node's backup is enough. It is outdated after 36 hours, or by a new secret, domain or database.",
+        ('(time() - max(pico_backup_timestamp_seconds{instance=~"$node"})) / 3600', "hours"),
+        ('max by (reason) (pico_backup_outdated{instance=~"$node"})', "outdated by {{reason}}"),
+    ),
+    lines(
+        "Work that is left after retiring keys",
+        "ACME accounts and certificates for which a retired key still works. 'pico status' says more.",
+        ('max by (step) (pico_retired_keys_pending{instance=~"$node"}) or vector(0)', "{{step}}"),
+    ),
+    lines(
         "Days until a token expires",
         "Only long-lived tokens that are in use and near their end.",
         ('(pico_token_expiry_timestamp_seconds{instance=~"$node"} - time()) / 86400', "{{instance}} {{token}}"),

@@ -19,7 +19,7 @@ from pico.node.fleet.sentences import describe_duration, format_bytes
 _NEWEST = 50
 
 
-def _read_time(ctx: click.Context, param: click.Parameter, text: str | None) -> int | None:
+def read_time(ctx: click.Context, param: click.Parameter, text: str | None) -> int | None:
     """Convert a date, a time, or a duration before now to seconds since the epoch."""
     if text is None:
         return None
@@ -48,10 +48,10 @@ def _read_time(ctx: click.Context, param: click.Parameter, text: str | None) -> 
 @option(
     "--since",
     metavar="TIME",
-    callback=_read_time,
+    callback=read_time,
     help=f"Beginning of the period, such as 24h or 2026-12-03, in UTC. [default: a table has the last {_NEWEST}]",
 )
-@option("--until", metavar="TIME", callback=_read_time, help="End of the period. [default: now]")
+@option("--until", metavar="TIME", callback=read_time, help="End of the period. [default: now]")
 @output_flag(["table", "csv", "json"], "Output format; csv and json have exact numbers, and the ID of each token.")
 def connections(tenant: str, agent: str | None, url: AdminURL, output: str, **wanted: object) -> None:
     """Show who has used the private endpoints, the newest connections first.

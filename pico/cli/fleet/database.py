@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 
 import click
@@ -14,8 +16,11 @@ from pico.config.fleet import DatabaseAddress, parse_database
 from pico.config.keys import FILE_LEAVES, keys_of
 from pico.config.server import ServerConfig
 from pico.errors import ConfigError, PicoError
-from pico.node.fleet.model import Acceptance, DatabaseHealth, DatabaseStatus
+from pico.node.fleet.model import Acceptance, DatabaseHealth, DatabaseStatus, UnknownAgentList, full_name
 from pico.runtime.terminal import printable
+
+#: The maximum number of agents that a line names. JSON output has all of them.
+_MAX_NAMED = 50
 
 
 class _CopyCommand(SettingsCommand, Command):
@@ -53,7 +58,7 @@ def copy(source: str | None, target: str | None, replace: bool, output: str, **v
       pico database copy --config.path /etc/pico/pico.yaml --to backup.db
       pico database copy --config.path /etc/pico/pico.yaml --from backup.db --replace
     """
-    from pico.node.fleet.database.backup import copy_database  # The other commands only use the API.
+    from pico.node.fleet.database.backup import copy_database, summarize  # The other commands only use the API.
 
     if source is None and target is None:
         raise click.UsageError("give --to for a backup, --from for a restore, or both")
@@ -61,6 +66,8 @@ def copy(source: str | None, target: str | None, replace: bool, output: str, **v
     addresses = [
         _own(flags) if text is None else _given(flag, text) for flag, text in (("--from", source), ("--to", target))
     ]
+    if replace and (present := summarize(addresses[1])).id:
+        click.echo(printable(f"overwriting {present} in {addresses[1]!r}"), err=output == "json")
     counts = copy_database(*addresses, replace=replace)
     text = f"copied {addresses[0]!r} to {addresses[1]!r}: " + ", ".join(
         f"{counts[table]} {table[:-1] if counts[table] == 1 else table}" for table in ("agents", "invitations")
@@ -114,14 +121,20 @@ def status(url: AdminURL, output: str) -> None:
 def accept(url: AdminURL, output: str) -> None:
     """Let agents join and renew their tokens again, after an older backup was restored.
 
-    All open invitations are withdrawn, and the removals and restrictions that the nodes remember are applied again.
-    Agents that joined after the backup are disconnected until you adopt them, so check "pico fleet list" and "pico
-    fleet unknown" first.
+    All open invitations are withdrawn, and the removals and restrictions that the nodes or the agents' tokens know
+    are applied again. Agents that joined after the backup are disconnected until you adopt them, so check "pico fleet
+    unknown" first. Ephemeral agents that joined later need a new invitation.
 
     \b
     Example:
       pico database accept
     """
+    with suppress(PicoError):  # A database that is lost altogether cannot list anything.
+        if call(url, "GET", route("fleet", "database"), DatabaseStatus).state is DatabaseHealth.RESTORED:
+            unknown = call(url, "GET", route("fleet", "unknown"), UnknownAgentList).agents
+            if names := [full_name(each.tenant, each.name) for each in unknown if each.state != "waiting"]:
+                text = f"this disconnects the agents that the backup lacks, until 'pico fleet adopt': {_some_of(names)}"
+                click.echo(printable(text), err=output == "json")
     done = call(url, "POST", route("fleet", "database", "accept"), Acceptance)
     if output == "json":
         print_json(done)
@@ -133,5 +146,15 @@ def accept(url: AdminURL, output: str) -> None:
     click.echo(f"invitations withdrawn: {done.withdrawn_invitations}")
     click.echo(printable(f"agents removed again: {', '.join(done.removed_agents) or 'none'}"))
     if done.restricted_agents:
-        names = ", ".join(done.restricted_agents)
-        click.echo(printable(f"agents restricted again: {names}; check their endpoints with 'pico fleet show'"))
+        restricted = ", ".join(done.restricted_agents)
+        click.echo(printable(f"agents restricted again: {restricted}; check their endpoints with 'pico fleet show'"))
+    if done.unknown_agents:
+        click.echo(printable(f"agents disconnected until you adopt them: {_some_of(done.unknown_agents)}"))
+    if done.awaited_agents:
+        click.echo(printable(f"agents that have not presented their token yet: {_some_of(done.awaited_agents)}"))
+        click.echo("each of them gets its later restrictions back when it connects, unless it has lost its token")
+
+
+def _some_of(names: Sequence[str]) -> str:
+    more = f" and {len(names) - _MAX_NAMED:,} more" if len(names) > _MAX_NAMED else ""
+    return ", ".join(names[:_MAX_NAMED]) + more

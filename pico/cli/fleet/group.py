@@ -410,8 +410,9 @@ def change(
 @fleet.command("remove", cls=FleetCommand)
 @_agent_argument
 @_tenant_flag
+@option("--from-backup", is_flag=True, help="After a restore, spare a later machine that has the same name.")
 @output_flag(["text", "json"], "Output format.")
-def remove(agent: str, tenant: str, url: AdminURL, output: str) -> None:
+def remove(agent: str, tenant: str, from_backup: bool, url: AdminURL, output: str) -> None:
     """Remove an agent for good, and close its tunnels on all nodes. This works while the database is down, too.
 
     Open invitations for the agent's name are withdrawn, even if no agent has joined with that name.
@@ -421,12 +422,15 @@ def remove(agent: str, tenant: str, url: AdminURL, output: str) -> None:
       pico fleet remove acme/headquarters
     """
     tenant, name = split_name(agent, tenant)
-    removal = call(url, "DELETE", route("fleet", "agents", name, tenant=tenant), Removal)
+    path = route("fleet", "agents", name, tenant=tenant, from_backup="true" if from_backup else None)
+    removal = call(url, "DELETE", path, Removal)
     if output == "json":
         print_json(removal)
     else:
         confirmed = f"; confirmed by {', '.join(removal.confirmed)}" if removal.confirmed else ""
         who = full_name(removal.tenant, name)
+        if from_backup:
+            who = f"the backup's machine of {who}"
         click.echo(printable(f"no agent has joined as {who}" if removal.id == "" else f"removed {who}{confirmed}"))
         if removal.withdrawn_invitations:
             click.echo(printable(f"invitations withdrawn: {', '.join(removal.withdrawn_invitations)}"))

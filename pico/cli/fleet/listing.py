@@ -141,6 +141,7 @@ def show(agent: str, tenant: str, url: AdminURL, output: str) -> None:
         "system": found.system,
         "version": found.version,
         "update": found.update.describe() if found.update else "",
+        "update key": ", ".join(found.update_keys),
         "joined": format_time(found.joined) if found.joined else "",
         "may serve": may_serve,
         "private": "yes, so only clients with a token reach its endpoints" if found.private else "",

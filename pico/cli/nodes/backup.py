@@ -1,161 +1,119 @@
-"""The commands ``pico backup`` and ``pico restore``."""
+"""The command ``pico backup``."""
 
 from __future__ import annotations
 
 import os
-import shutil
+import re
 import sys
-import tempfile
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+import time
+from collections.abc import Sequence
 from pathlib import Path
-from typing import IO, TYPE_CHECKING
 
 import click
 
-from pico.cli.command import Command, Decorated, argument, option
-from pico.cli.nodes.local import LocalCommand, load_node, secret_output
+from pico.cli.command import Decorated, argument, option
+from pico.cli.nodes.local import LocalCommand, secret_output
 from pico.cli.options import warn
-from pico.config.directories import configuration_directory, state_directory
-from pico.config.text import format_time
-from pico.errors import PicoError
-from pico.installer.systemd import is_root
-from pico.maintenance.local_node import CONFIG_FILE, SYSTEM_DIRECTORY, NodeSetup, explaining_errors, rewrite
-from pico.maintenance.settings_file import with_setting
+from pico.config.text import parse_duration
+from pico.maintenance.backup_folder import BackupFolder, encrypting
+from pico.maintenance.local_node import NodeSetup
 from pico.runtime.terminal import printable
 
-if TYPE_CHECKING:
-    from pico.maintenance.restore import Restore
+#: How long the backups in a folder stay by default.
+DEFAULT_KEEP = "14d"
 
-#: Where an archive from a pipe is kept while it is checked. Unlike /tmp, this is rarely in memory.
-_SPOOL = "/var/tmp"
+_DAY = 86_400
+
+
+def _check_recipients(ctx: click.Context, param: click.Parameter, values: Sequence[str]) -> Sequence[str]:
+    recipients = [each.strip() for each in values]
+    if not all(re.fullmatch(r"age1[a-z0-9]+|ssh-(ed25519|rsa) .+", each) for each in recipients):
+        # The value may be a private key.
+        advice = "write the public key that 'age-keygen -y key.txt' prints, which begins with age1, or a public SSH key"
+        raise click.BadParameter(advice, ctx, param)
+    return recipients
+
+
+def _check_duration(ctx: click.Context, param: click.Parameter, text: str | None) -> str | None:
+    try:
+        if text is not None and parse_duration(text) < _DAY:
+            raise ValueError
+    except ValueError:
+        raise click.BadParameter(f"{text!r}: write a duration of at least one day, such as 30d", ctx, param) from None
+    return text
+
+
+def folder_flags(command: Decorated) -> Decorated:
+    """Add the flags that say how backups are encrypted, and how long they stay."""
+    encrypt = option(
+        "--encrypt-to",
+        "recipients",
+        metavar="KEY",
+        multiple=True,
+        callback=_check_recipients,
+        help="Encrypt with the program age, for this public key. Repeat the flag for a spare key.",
+    )
+    keep = option(
+        "--keep",
+        metavar="DURATION",
+        callback=_check_duration,
+        help=f"Delete this node's older backups in the folder, except the last three. [default: {DEFAULT_KEEP}]",
+    )
+    return encrypt(keep(command))
 
 
 @click.command("backup", cls=LocalCommand)
-@argument("file", metavar="FILE", explanation="The archive to write, or - for standard output.")
-def backup(file: str, node: NodeSetup) -> None:
+@argument("file", metavar="[FILE]", required=False, explanation="The archive to write, or - for standard output.")
+@option("--into", metavar="DIR", help="Write a dated file into this folder, and let the nodes expect one every day.")
+@folder_flags
+def backup(file: str | None, into: str | None, recipients: Sequence[str], keep: str | None, node: NodeSetup) -> None:
     """Write everything that rebuilds this node into one file, while the node runs.
 
     The archive has the configuration and the files that it names, the state, the fleet's database and the releases. It
-    contains all secrets of the node, so encrypt it, and keep it on another machine. The second example replaces the
-    previous backup only if both programs have succeeded.
+    contains all secrets of the node, so encrypt it, and keep it on another machine. A backup that fails harms no
+    earlier one. For daily backups, see pico service install backup --help.
 
     \b
     Examples:
-      sudo pico backup pico.backup
-      bash -o pipefail -c 'sudo pico backup - | age -r age1... > new.age' \\
-        && mv new.age pico.backup.age
+      sudo pico backup pico.backup.age --encrypt-to age1...
+      sudo pico backup --into /var/backups/pico --encrypt-to age1...
     """
-    from pico.maintenance.backup import Archiver
-
+    if bool(file) == bool(into):
+        raise click.UsageError("name either a FILE, or a folder with --into")
+    if keep and not into:
+        raise click.UsageError("--keep needs --into")
     if sys.platform != "win32":
         os.nice(10)  # Traffic comes first.
+    if not into:
+        _write(node, file or "", recipients, is_scheduled=False)
+        return
+    folder = BackupFolder(Path(into).absolute(), node.state_dir)
+    with folder.reserved():
+        now = time.time()
+        _write(node, str(folder.path_for(now, is_encrypted=bool(recipients))), recipients, is_scheduled=True)
+        deleted = folder.delete_before(now - parse_duration(keep or DEFAULT_KEEP))
+        click.echo(f"this node's backups in the folder: {len(folder.backups())}; old ones deleted: {deleted}")
+
+
+def _write(node: NodeSetup, file: str, recipients: Sequence[str], *, is_scheduled: bool) -> None:
+    from pico.maintenance.backup import Archiver
+    from pico.node.server.backup_record import record_file
+
+    if os.path.isdir(file):
+        raise click.UsageError(f"{file} is a folder; write --into {file}, or name a file")
     archiver = Archiver(node)
     try:
-        with secret_output(file) as output:
-            archiver.write_backup(output)
+        with secret_output(file) as output, encrypting(output, recipients) as archive:
+            record = archiver.write_backup(archive, is_scheduled=is_scheduled)
     except OSError as error:
         # The snapshot of the database goes to the state directory.
         error.filename = error.filename or f"{file} or {node.state_dir}"
         raise
-    warn(map(printable, archiver.warnings))
+    record_file(node.state_dir).update(lambda stored: record.after(stored, time.time()))
+    records = f"{archiver.records} from {node.database!r}" if archiver.records else "no database, because it has none"
+    settings = node.path or "the node's settings"
+    click.echo(printable(f"saved {settings}, {node.state_dir}, and {records}"), err=file == "-")
     if file != "-":
-        click.echo(printable(f"wrote {file}; it contains the node's secrets, so encrypt it and keep it elsewhere"))
-
-
-def restore_flags(command: Decorated) -> Decorated:
-    """Add the flags that say what happens to a PostgreSQL database that has records."""
-    keep = option("--keep-database", is_flag=True, help="Use the records that the cluster's database has now.")
-    replace = option("--replace", is_flag=True, help="Overwrite these records with those of the backup.")
-    return keep(replace(command))
-
-
-@click.command("restore", cls=Command)
-@argument("file", metavar="FILE", explanation="An archive from pico backup or pico cluster invite, or - for a pipe.")
-@option("--config-dir", metavar="DIR", help="Where to put the configuration. [default: /etc/pico for root]")
-@option("--state-dir", metavar="DIR", help="Where to put the state. [default: that of pico server]")
-@restore_flags
-def restore(file: str, config_dir: str | None, state_dir: str | None, keep_database: bool, replace: bool) -> None:
-    """Unpack a node's archive on an empty machine or volume.
-
-    A damaged archive is refused before anything is written. To run the node as a service too, use pico service install
-    server --from FILE instead.
-
-    \b
-    Example:
-      pico restore pico.backup --config-dir /var/lib/pico/config
-    """
-    default = SYSTEM_DIRECTORY if is_root() else configuration_directory(os.environ, os.path.exists)
-    if not (config_dir or default):
-        raise click.UsageError("this user has no directory for configurations; add --config-dir")
-    directory = Path(config_dir or default).absolute()
-    unpack(file, directory, state_dir or "", os.environ, keep_database=keep_database, replace=replace)
-    click.echo(printable(f"start the node with: pico server -c {directory / CONFIG_FILE}"))
-
-
-def unpack(
-    file: str, config_dir: Path, state_dir: str, environment: Mapping[str, str], *, keep_database: bool, replace: bool
-) -> Restore:
-    """Check and unpack an archive unless that has been done, and tell the user what they have to know.
-
-    :param state_dir: empty for the default of a node with the variables in ``environment``.
-    """
-    from pico.maintenance.restore import Records, Restore
-
-    if keep_database and replace:
-        raise click.UsageError("use either --keep-database or --replace")
-    records = Records.REPLACE if replace else Records.REFUSE
-    if keep_database:
-        records = Records.KEEP
-    path = config_dir / CONFIG_FILE
-    state = state_dir or environment.get("PICO_STATE_DIR") or state_directory(environment, os.path.exists)[0]
-    if not state:
-        raise click.UsageError("this user has no directory for state; add --state-dir")
-    state = os.path.realpath(state)
-
-    def load() -> NodeSetup:
-        if state_dir:
-            rewrite(path, with_setting(path.read_text(encoding="utf-8"), "state_dir", state))
-        return load_node({"config.path": str(path)}, environment)
-
-    with explaining_errors(), _seekable(file, state) as archive:
-        restoring = Restore(archive, config_dir, Path(state))
-        if restoring.is_done:
-            click.echo(printable(f"this archive was unpacked here before; to start again, move {state} away"))
-            return restoring
-        try:
-            restoring.unpack(lambda: load().config, records)
-        except OSError as error:
-            reason = (error.strerror or "").lower()
-            advice = "correct that and repeat the command, or choose other places with --config-dir and --state-dir"
-            raise PicoError(f"cannot write {error.filename or state}: {reason}; {advice}") from None
-    _explain(restoring, config_dir, state)
-    return restoring
-
-
-@contextmanager
-def _seekable(file: str, state: str) -> Iterator[IO[bytes]]:
-    """Open an archive so that it can be read twice, by copying a pipe to a temporary file.
-
-    :param state: the directory for that file if no temporary directory is writable, as in a read-only container.
-    """
-    with open(sys.stdin.fileno() if file == "-" else file, "rb", closefd=file != "-") as source:
-        if source.seekable():
-            yield source
-            return
-        writable = (each for each in (os.environ.get("TMPDIR", ""), _SPOOL, state) if os.access(each, os.W_OK))
-        with tempfile.TemporaryFile(dir=next(writable, None)) as copy:
-            shutil.copyfileobj(source, copy)
-            yield copy
-
-
-def _explain(restoring: Restore, config_dir: Path, state: str) -> None:
-    manifest = restoring.manifest
-    what = f"the backup of {format_time(manifest.created)}" if manifest.kind == "backup" else "the cluster's files"
-    click.echo(printable(f"unpacked {what} into {config_dir} and {state}"))
-    for name, place in manifest.copies.items():
-        click.echo(printable(f"{config_dir / name} is a copy of {place}; if a program renews that file, name it again"))
-    if restoring.needs_acceptance:
-        click.echo("repeat the removals and revocations that were made after that time; once agents have connected:")
-        click.echo("  pico fleet unknown      lists those that joined later, to adopt or remove")
-        click.echo("  pico database accept    lets agents renew their tokens and join again")
+        advice = "copy it" if recipients else "it contains the node's secrets, so encrypt it and copy it"
+        click.echo(printable(f"wrote {file}; {advice} to another machine"))
+    warn(printable(f"the archive lacks {each}") for each in archiver.missing)

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+import re
 import secrets
 import sys
 import time
 from collections.abc import Callable, Sequence
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -16,7 +16,8 @@ from pico.base.state_files import write_private
 from pico.cli.admin_client import route
 from pico.cli.command import Group, argument, option
 from pico.cli.fleet.client import call
-from pico.cli.nodes.local import LocalCommand, RunningNode
+from pico.cli.fleet.connections import read_time
+from pico.cli.nodes.local import LocalCommand, RunningNode, say
 from pico.config.text import format_time
 from pico.errors import PicoError
 from pico.maintenance.local_node import NodeSetup
@@ -27,9 +28,16 @@ assert sys.platform != "win32"  # see pico.cli.main
 
 if TYPE_CHECKING:
     from pico.maintenance.keys import Secrets
+    from pico.node.acme.messages import DNSRecord
 
 #: The minimum number of characters of a secret.
 _MIN_SECRET = 32
+
+#: Seconds to wait for the CAs to confirm an account's new key, and seconds between two looks.
+_ACCOUNT_TIMEOUT = 30.0
+_INTERVAL = 0.2
+
+_NEW_BACKUP = "make a new backup now, because the earlier ones cannot verify what the new secret signs"
 
 
 @click.group("keys", cls=Group)
@@ -74,11 +82,17 @@ def rotate(file: str | None, node: NodeSetup) -> None:
     if has_others and not running.is_running and not Path(file or "").exists():
         raise PicoError("the node does not run; start it, or name the file from the rotation that it has missed")
     secret = _secret_in(Path(file)) if file else secrets.token_hex(32)
+    if own.is_stale(secret):
+        raise PicoError(f"{file} has the secret of an earlier rotation; delete the file, or name a new one")
     fingerprint = own.fingerprint(secret)
+    if secret == own.current[0] and own.history.rotated:
+        began = format_time(own.history.rotated)
+        say(f"{file} belongs to the rotation of {began}, so no secret is generated; for another, name a new file")
     own.accept(secret)
     if not running.is_running:
         own.sign_with(secret)
         click.echo("the node will sign with the new secret when it starts")
+        click.echo(_NEW_BACKUP)
         return
     lacking = _reload_until(running, lambda each: fingerprint in each.secrets)
     if lacking:
@@ -91,6 +105,7 @@ def rotate(file: str | None, node: NodeSetup) -> None:
         return
     who_signs = "all running nodes sign" if has_others else "the node signs"
     click.echo(f"{who_signs} with the new secret, and the old keys still work")
+    click.echo(_NEW_BACKUP)
     click.echo("issue new tokens for your backends, and then end the old keys with 'pico keys retire'")
     if file:
         click.echo(
@@ -124,14 +139,26 @@ def _names(nodes: Sequence[NodeKeys]) -> str:
     return ", ".join(f"{each.node} ({each.address.rpartition(':')[0]})" for each in nodes)
 
 
+def _read_since(ctx: click.Context, param: click.Parameter, text: str | None) -> int | None:
+    if text is not None and "-" in text:
+        text = re.sub(r"(?<![\d.])\d(?!\d)", r"0\g<0>", text)  # A date may lack its leading zeros.
+    return read_time(ctx, param, text)
+
+
 @keys.command("retire", cls=LocalCommand)
-@option("--since", metavar="DATE", type=click.DateTime(), help="List the agents that have joined since then (UTC).")
+@option(
+    "--since",
+    metavar="TIME",
+    callback=_read_since,
+    help="List the agents that have joined since then: 30d, or a UTC date or time.",
+)
 @option("--yes", is_flag=True, help="Do not ask.")
-def retire(since: datetime | None, yes: bool, node: NodeSetup) -> None:
+def retire(since: int | None, yes: bool, node: NodeSetup) -> None:
     """End all keys but the newest, so that nothing in an earlier backup opens the node.
 
     The command first says what will stop working, and asks. It also ends the node's open connections within the grace
-    period, and replaces its automatic certificates. In a cluster, run it on every node.
+    period, changes the key of its ACME account, and replaces and revokes its automatic certificates. In a cluster, run
+    it on every node.
 
     \b
     Example:
@@ -154,7 +181,7 @@ def retire(since: datetime | None, yes: bool, node: NodeSetup) -> None:
     rotated = own.history.rotated
     if rotated <= own.history.retired:
         rotated = time.time()  # The operator has changed the secrets by hand.
-    request = {"rotated": format_time(rotated + 1), "since": since and format_time(since.replace(tzinfo=UTC))}
+    request = {"rotated": format_time(rotated + 1), "since": since and format_time(since)}
     path = route("fleet", "keys", "retire")
     _explain(call(running.url, "POST", path, Retirement, {**request, "dry_run": True}), own, since)
     if not yes and not has_keyboard():
@@ -162,10 +189,15 @@ def retire(since: datetime | None, yes: bool, node: NodeSetup) -> None:
     if not yes and not click.confirm("Retire the former keys?", err=True):
         raise PicoError("nothing has changed")
     call(running.url, "POST", path, Retirement, request)
-    own.retire()
+    records = own.dns_records()
+    abandoned = own.retire()
     if "restart the node" in running.reload() or running.keys().nodes[0].secrets != [first]:
         raise PicoError("the former keys are deleted, but only a restart of the node ends all of them; restart it now")
     click.echo("the former keys are retired")
+    if own.authorities:
+        _explain_certificates(own, records)
+    for file in abandoned:
+        say(f"deleted {file}, but that ACME account may still work, because the node no longer uses its CA")
     if others := _names([each for each in nodes[1:] if len(each.secrets) > 1]):
         click.echo(printable(f"they still work on {others}; run this command there"))
     if node.accepts_nodes:
@@ -175,7 +207,25 @@ def retire(since: datetime | None, yes: bool, node: NodeSetup) -> None:
     click.echo("make a new backup, because the earlier ones no longer rebuild this node")
 
 
-def _explain(found: Retirement, own: Secrets, since: datetime | None) -> None:
+def _explain_certificates(own: Secrets, former_records: Sequence[DNSRecord]) -> None:
+    """Wait for the node to change the keys of its ACME accounts, and say what is still open."""
+    deadline = time.monotonic() + _ACCOUNT_TIMEOUT
+    while any(each.keys for each in own.retired_accounts()) and time.monotonic() < deadline:
+        time.sleep(_INTERVAL)
+    for authority, account in zip(own.authorities, own.retired_accounts(), strict=True):
+        if account.keys:
+            say(f"the former key still works for the ACME account at {authority}; the node keeps trying to change it")
+        else:
+            say(f"the former keys have no ACME account at {authority} any more")
+        if account.lost:
+            say(f"the ACME account {account.lost} has a key that this node lacks, and may still work; tell the CA")
+    for record in own.dns_records():
+        if record not in former_records:
+            say(f"replace the DNS record for the account with: {record}")
+    click.echo("the automatic certificates are replaced next, and then revoked; 'pico status' shows what is still open")
+
+
+def _explain(found: Retirement, own: Secrets, since: int | None) -> None:
     lists = {
         "tokens from before the rotation, of which this node has seen": found.tokens,
         "the install commands of the open invitations": found.lines,
@@ -188,4 +238,6 @@ def _explain(found: Retirement, own: Secrets, since: datetime | None) -> None:
     if own.history.former.ssh:
         click.echo("- the SSH host key, so ssh warns its users once")
     if since is not None:
-        click.echo(printable(f"agents that have joined since {since:%Y-%m-%d}: {', '.join(found.agents) or 'none'}"))
+        click.echo(
+            printable(f"agents that have joined since {format_time(since)}: {', '.join(found.agents) or 'none'}")
+        )

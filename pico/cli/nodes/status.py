@@ -40,6 +40,7 @@ from pico.cli.nodes.status_forms import (
     Table,
     as_json,
     as_yaml,
+    mapping,
     nodes_form,
     strings,
     summarize,
@@ -351,8 +352,23 @@ def _summarize(url: AdminURL, output: str) -> None:
         click.echo(f"\n{_draw(table)}", nl=False)
     if summary.note:
         click.echo(summary.note)
+    if about_backups := _describe_backups(url):
+        click.echo(f"\n{about_backups}")
     if is_terminal(sys.stdout):
         click.echo(f"\nMore, as a page: {url}/dashboard")
+
+
+def _describe_backups(url: AdminURL) -> str:
+    """Say when a fleet was last backed up. The result is empty for a node without a fleet, or of an earlier version."""
+    try:
+        database = mapping(fetch(url, route("fleet", "database"), TIMEOUT).value)
+        backup = mapping(database.get("backup"))
+    except PicoError:
+        return ""
+    if database.get("state") == "unused":
+        return ""
+    advice = "" if backup.get("daily") else "; for daily backups, see 'pico service install backup --help'"
+    return printable(f"Last backup: {backup.get('made') or 'none is known'}{advice}")
 
 
 def _find_problems(url: AdminURL, summary: Summary) -> list[str]:

@@ -205,7 +205,7 @@ def _with_implied(loaded: Loaded[msgspec.Struct], config: ServerConfig) -> Loade
     """Return the loaded configuration with the settings added that other settings, such as ``domain``, imply."""
     from pico.config.exposure import with_addresses, with_domain
     from pico.node.server.key_history import TOKEN_KEY
-    from pico.node.server.reload import changes
+    from pico.node.server.settings import changes
 
     complete = with_addresses(config)
     if not config.domain:

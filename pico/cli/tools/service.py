@@ -25,7 +25,7 @@ from pico.config.directories import AGENT_FILE, configuration_directory, state_d
 from pico.config.keys import FILE_LEAVES, FORWARD, PROFILE
 from pico.errors import PicoError
 from pico.installer.systemd import Manager, has_systemd, is_root, require_systemd
-from pico.installer.units import UNIT_NAMES, InstalledService, ServiceCommand
+from pico.installer.units import BACKUP_SERVICE, UNIT_NAMES, InstalledService, ServiceCommand
 from pico.runtime.terminal import printable
 
 if TYPE_CHECKING:
@@ -34,9 +34,9 @@ if TYPE_CHECKING:
 
 _which = argument(
     "program",
-    metavar="[agent|server|forward]",
+    metavar="[agent|server|forward|backup]",
     required=False,
-    type=click.Choice(list(UNIT_NAMES)),
+    type=click.Choice([*UNIT_NAMES, "backup"]),
     explanation="The service from pico service install to use, if there are several services.",
 )
 
@@ -64,7 +64,7 @@ for _command in (
 @service.command("install", cls=Command, context_settings={"allow_interspersed_args": False})
 @argument(
     "arguments",
-    metavar="[agent|server|forward ARGS...]",
+    metavar="[agent|server|forward|backup ARGS...]",
     nargs=-1,
     type=click.UNPROCESSED,
     explanation=f"The command to run, as typed after pico. [default: the agent with your {AGENT_FILE}]",
@@ -81,7 +81,8 @@ def install(arguments: Sequence[str], file: str, user: str) -> None:
     It keeps its account and its proxy variables, unless you name others.
 
     A node keeps its other settings too. With --domain, they are written to /etc/pico/pico.yaml, beside a new secret.
-    With --from FILE, the node is unpacked as by pico restore, whose flags --keep-database and --replace apply.
+    With --from FILE, the node is unpacked as by pico restore, whose flags for the database apply.
+    For daily backups of the node, see pico service install backup --help.
 
     \b
     Examples:
@@ -89,8 +90,12 @@ def install(arguments: Sequence[str], file: str, user: str) -> None:
       pico service install agent http shop 3000 --password-file shop.password
       sudo pico service install server --domain example.com
       sudo pico service install server --from pico.backup
+      sudo pico service install backup /var/backups/pico --encrypt-to age1...
       pico service install forward gateway
     """
+    if arguments and arguments[0] == "backup":
+        _install_backup(arguments[1:], has_flags=bool(file or user))
+        return
     if arguments and (file or arguments[0] not in UNIT_NAMES):
         raise click.UsageError("write either -c FILE, or a command that begins with agent, server or forward")
     from pico.cli.tools.service_command import examine
@@ -128,6 +133,18 @@ def install(arguments: Sequence[str], file: str, user: str) -> None:
     warn(warnings_about(plan))
     if not manager.is_system:
         warn(start_at_boot(caller))
+
+
+def _install_backup(arguments: Sequence[str], *, has_flags: bool) -> None:
+    if has_flags:
+        raise click.UsageError("write all flags after backup; see: pico service install backup --help")
+    if sys.platform == "win32":
+        require_systemd()
+    from pico.cli.tools.service_backup import install_backup
+
+    with install_backup.make_context("backup", list(arguments), click.get_current_context()) as context:
+        _refuse_variables()
+        install_backup.invoke(context)
 
 
 def _install_server(
@@ -256,7 +273,7 @@ def _installed(program: str | None) -> Sequence[tuple[str, Manager]]:
     :raises PicoError: there is none.
     """
     require_systemd()
-    units = [UNIT_NAMES[program]] if program else UNIT_NAMES.values()
+    units = [UNIT_NAMES.get(program, BACKUP_SERVICE)] if program else UNIT_NAMES.values()
     found = [(unit, manager) for manager in (Manager(False), Manager(True)) for unit in units if manager.has(unit)]
     if not found:
         raise PicoError("no such service is installed for this user or system; see: pico service install --help")
@@ -332,6 +349,10 @@ def status(program: str | None, output: str) -> None:
 def _describe(program: str | None) -> Sequence[Mapping[str, object]]:
     if sys.platform == "win32":
         return [windows.describe()]
+    if program == "backup":
+        from pico.installer.backup_timer import describe_timer
+
+        return [describe_timer(manager) for _, manager in _installed(program)]
     return [manager.describe(unit) for unit, manager in _installed(program)]
 
 
@@ -399,6 +420,11 @@ def uninstall(program: str | None) -> None:
     Example:
       pico service uninstall
     """
+    if program == "backup":
+        from pico.cli.tools.service_backup import uninstall_backup
+
+        uninstall_backup()
+        return
     if not program and (chosen := service_fleet.choose("uninstall")) is not None:
         from pico.installer.setup import remove
 
@@ -426,6 +452,8 @@ def uninstall(program: str | None) -> None:
     click.echo(f"removed {manager.directory / unit}; the configuration and the state are kept")
     for line in remains:
         click.echo(printable(line))
+    if unit == UNIT_NAMES["server"] and manager.has(BACKUP_SERVICE):
+        click.echo("the daily backups go on; to end them, run: pico service uninstall backup")
     if unit == UNIT_NAMES["agent"]:
         _explain_removal(InvokingUser.find(os.environ).environment(os.environ))
 

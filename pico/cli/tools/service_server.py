@@ -3,26 +3,29 @@
 from __future__ import annotations
 
 import os
+import stat
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
 import click
 
 from pico.base.state_files import make_directory, write_private
 from pico.cli.command import Command, option
-from pico.cli.nodes.backup import restore_flags, unpack
 from pico.cli.nodes.local import environment_of, flags_of, load_node
+from pico.cli.nodes.restore import read_options, restore_flags, unpack
 from pico.cli.tools.service_command import examine
 from pico.config.fields import flag_of
 from pico.config.keys import FILE_LEAVES, keys_of
 from pico.config.server import ServerConfig
 from pico.errors import PicoError
+from pico.installer.drop_ins import with_drop_ins
 from pico.installer.install import SYSTEM_STATE, InvokingUser, uses_system_state
 from pico.installer.systemd import Manager, find_account
-from pico.installer.units import InstalledService
-from pico.maintenance.first_file import is_own_file, last_domain, with_flags, write_first_file
+from pico.installer.units import UNIT_NAMES, InstalledService
+from pico.maintenance.first_file import is_file_of_node, last_domain, settings_of, write_first_file
 from pico.maintenance.local_node import (
     CONFIG_FILE,
     DATABASE_FILE,
@@ -33,7 +36,7 @@ from pico.maintenance.local_node import (
     explaining_errors,
     rewrite,
 )
-from pico.maintenance.settings_file import with_setting
+from pico.maintenance.settings_file import with_settings
 from pico.node.server.key_history import HISTORY, TOKEN_KEY
 
 _PATH = FILE_LEAVES[0].dotted
@@ -42,7 +45,7 @@ _PATH = FILE_LEAVES[0].dotted
 @click.command("server", cls=Command)
 @option("--from", "file", metavar="FILE", required=True, help="An archive from pico backup or pico cluster invite.")
 @restore_flags
-def _from_archive(file: str, keep_database: bool, replace: bool) -> None:
+def _from_archive(file: str, **flags: Any) -> None:
     """Install a node from an archive."""
 
 
@@ -64,6 +67,9 @@ class ServerFiles:
         self._environment = dict(caller.environment(own))
         if manager.is_system and uses_system_state(caller):
             self._environment["STATE_DIRECTORY"] = str(SYSTEM_STATE)
+        with suppress(PicoError):  # systemd reports this when it starts the service.
+            added = with_drop_ins(InstalledService("pico", ["server"], {}), UNIT_NAMES["server"], manager)
+            self._environment |= added.environment
         #: The earlier content of the files that are changed; ``None`` for a file that was missing.
         self._before: dict[Path, bytes | None] = {}
 
@@ -89,14 +95,15 @@ class ServerFiles:
             if content is None:
                 path.unlink(missing_ok=True)
             elif path.parent == self._directory:
-                rewrite(path, content.decode())
+                rewrite(path, content)
             else:
                 write_private(path, content)
         self._before.clear()
 
-    def _unpack(self, file: str, keep_database: bool, replace: bool) -> Sequence[str]:
+    def _unpack(self, file: str, **flags: Any) -> Sequence[str]:
+        options = read_options(file, **flags)
         self._make_directory()
-        done = unpack(file, self._directory, "", self._environment, keep_database=keep_database, replace=replace)
+        done = unpack(file, self._directory, "", self._environment, options)
         state = self._load({_PATH: str(self._path)}).state_dir
         self._give_to_account([*done.config_files, state, *state.rglob("*")])
         return ["server", FILE_LEAVES[0].flag, str(self._path)]
@@ -107,7 +114,8 @@ class ServerFiles:
         settings = {name: text for name, text in flags.items() if tuple(name.split(".")) in keys_of(ServerConfig)}
         has_other_file = flags.get(_PATH, str(self._path)) != str(self._path)
         is_new = bool(flags.get("domain")) and not flags.get(_PATH) and not os.path.lexists(self._path)
-        if has_other_file or not (is_new or is_own_file(self._path)):
+        is_named = _PATH in flags and self._path.exists()
+        if has_other_file or not (is_new or is_named or is_file_of_node(self._path)):
             with suppress(_Unloadable):  # The service reports this when it starts, as the user that it runs as.
                 self._check_domain(flags)
             words = [f"{flag_of(tuple(name.split('.')))}={text}" for name, text in kept.items()]
@@ -115,9 +123,13 @@ class ServerFiles:
                 self.notes.append(f"it keeps {' '.join(words)}; an empty value removes such a flag")
             return [arguments[0], *words, *arguments[1:]]
         others = {name: text for name, text in flags.items() if name not in settings} | {_PATH: str(self._path)}
-        self._write(settings, others, is_new=is_new)
+        if is_new:
+            self._create(settings)
+        else:
+            self._edit(settings, others)
         self._check_domain(others, is_told="domain" in given)
-        self._give_to_account([self._directory / name for name in (CONFIG_FILE, SECRET_FILE, DATABASE_FILE)])
+        files = [self._directory / name for name in (CONFIG_FILE, SECRET_FILE, DATABASE_FILE)]
+        self._give_to_account([path for path in files if path.exists() and not path.stat().st_mode & stat.S_IROTH])
         self.notes.append(f"its settings are in {self._path}; after a change, run 'pico reload'")
         return ["server", *(f"{flag_of(tuple(name.split('.')))}={text}" for name, text in others.items())]
 
@@ -134,24 +146,28 @@ class ServerFiles:
         is_set = [name for name, origin in in_file.items() if origin.startswith(given[_PATH])]
         return {name: text for name, text in former.items() if text and name not in (*given, *is_set)}
 
-    def _write(self, settings: Mapping[str, str], others: Mapping[str, str], *, is_new: bool) -> None:
-        config = self._load(settings if is_new else others).config
+    def _create(self, settings: Mapping[str, str]) -> None:
+        config = self._load(settings).config
         state = Path(config.state_dir)
+        # A node that gets a secret replaces its own key, even if it then fails to start.
         for path in (self._path, self._directory / SECRET_FILE, state / TOKEN_KEY, state / HISTORY):
-            # A node that gets a secret replaces its own key, even if it then fails to start.
-            if is_new or path == self._path:
-                self._before[path] = path.read_bytes() if path.exists() else None
-        if is_new:
-            self._make_directory()
-            write_first_file(self._directory, settings, config)
-            return
-        text = with_flags(self._path.read_text(encoding="utf-8"), settings)
-        domain = settings.get("domain", config.domain)
-        if domain and config.domain not in ("", domain) and "former_domains" not in settings:
-            former = [each for each in config.own_domains if each != domain]
-            text = with_setting(text, "former_domains", former)
-            self.notes.append(f"{config.domain} is now in former_domains, so that its agents can move")
-        rewrite(self._path, text)
+            self._before[path] = path.read_bytes() if path.exists() else None
+        self._make_directory()
+        write_first_file(self._directory, settings, config)
+
+    def _edit(self, settings: Mapping[str, str], others: Mapping[str, str]) -> None:
+        node = self._load({**others, **{name: text for name, text in settings.items() if text}})
+        changes = settings_of(settings)
+        if settings.get("domain") and "former_domains" not in settings:
+            with suppress(_Unloadable):  # The file is not complete without the flags.
+                before = self._load(others).config
+                if before.domain not in ("", node.config.domain):
+                    changes["former_domains"] = [each for each in before.own_domains if each != node.config.domain]
+                    self.notes.append(f"{before.domain} is now in former_domains, so that its agents can move")
+        text = with_settings(node.text, changes, has_variables=node.has_variables)
+        if text != node.text:
+            self._before[self._path] = self._path.read_bytes()
+            rewrite(self._path, text)
 
     def _check_domain(self, flags: Mapping[str, str], *, is_told: bool = False) -> None:
         """Refuse settings that would silently take the domain from an installed node."""

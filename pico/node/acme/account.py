@@ -3,39 +3,38 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
 from email.utils import parsedate_to_datetime
-from pathlib import Path
-from urllib.parse import urlsplit
 
-import attrs
-import msgspec
-from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
-from cryptography.hazmat.primitives.serialization import load_pem_private_key
-from twisted.internet.defer import Deferred
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred, DeferredLock
 from twisted.internet.interfaces import IReactorTime
+from twisted.logger import Logger
 from twisted.web.http_headers import Headers
 
 from pico import __version__
-from pico.base.state_files import json_file
 from pico.config.server import ACME
 from pico.errors import PicoError
 from pico.net.web_client import Document, WebClient
+from pico.node.acme.account_files import AccountFiles, SavedAccount, load_key
 from pico.node.acme.messages import (
+    AccountStatus,
+    CertificateFiles,
     Directory,
-    DNSRecord,
     Problem,
     bind_account,
-    derive_account_key,
     dump_key,
-    hashed_account,
+    key_change,
     make_key,
     parse,
-    persistent_record,
+    revocation,
     sign,
-    thumbprint,
 )
+
+_log = Logger(namespace="acme")
+
+#: The problems with which CAs refuse a key that has no valid account.
+_NO_ACCOUNT = ("accountDoesNotExist", "unauthorized")
 
 #: Seconds for one request, its connection included.
 _TIMEOUT = 30.0
@@ -77,87 +76,6 @@ class Refused(PicoError):
         self.retry_after = retry_after
 
 
-class SavedAccount(msgspec.Struct, frozen=True):
-    """The stored form of an ACME account.
-
-    :ivar url: the account's URL; empty until the account is registered with the CA.
-    :ivar issuers: the CA's names for use in DNS records, such as ``letsencrypt.org``.
-    :ivar hash_prefix: the prefix of the hashed account URI in DNS records; empty if the records use the plain URL.
-    """
-
-    key: str
-    url: str = ""
-    issuers: tuple[str, ...] = ()
-    hash_prefix: str = ""
-
-    @property
-    def private_key(self) -> EllipticCurvePrivateKey:
-        """The account's parsed private key. Raises :class:`PicoError` if the stored key is invalid."""
-        try:
-            key = load_pem_private_key(self.key.encode(), None)
-        except (ValueError, UnsupportedAlgorithm):
-            key = None
-        if not isinstance(key, EllipticCurvePrivateKey):
-            raise PicoError("the key of the account cannot be used; delete its file in the accounts directory")
-        return key
-
-    def records(self, domain: str, issuers: Sequence[str] = ()) -> Sequence[DNSRecord]:
-        """Return the DNS records for ``dns-persist-01``. Creating any one of them is sufficient.
-
-        :param issuers: the issuer names from a challenge; by default the names saved with the account.
-        """
-        uri = self.url
-        if self.hash_prefix:
-            uri = hashed_account(self.hash_prefix, domain, thumbprint(self.private_key), self.url)
-        return [persistent_record(domain, issuer, uri) for issuer in issuers or self.issuers]
-
-
-@attrs.frozen
-class AccountFiles:
-    """Loads and saves ACME accounts.
-
-    :ivar directory: where accounts are stored, or ``None`` if they are not stored.
-    :ivar secret: the cluster secret, which may be empty. Account keys are derived from it, so nodes with the same
-        secret use the same accounts.
-    """
-
-    directory: Path | None
-    secret: bytes = attrs.field(repr=False)
-
-    def load(self, authority: str) -> SavedAccount:
-        """Return the saved account for a CA, or an unregistered account with a new key.
-
-        :raises PicoError: if the account's file cannot be read or parsed.
-        """
-        path = self._path(authority)
-        if path is not None:
-            file = json_file(path, SavedAccount)
-            saved = file.load()
-            if file.damage:
-                raise PicoError(f"cannot read the account in {path}: {file.damage}; delete the file to make a new one")
-            if saved is not None:
-                return saved
-        key = derive_account_key(self.secret, authority) if self.secret else make_key()
-        return SavedAccount(dump_key(key).decode())
-
-    def save(self, authority: str, account: SavedAccount) -> None:
-        """Save an account. Blocking is acceptable, because the file is small and is written once per CA.
-
-        :raises PicoError: if the file cannot be written.
-        """
-        path = self._path(authority)
-        if path is not None:
-            try:
-                json_file(path, SavedAccount).update(lambda _: account)
-            except OSError as error:
-                raise PicoError(f"cannot write {path}: {error.strerror}; check state_dir") from None
-
-    def _path(self, authority: str) -> Path | None:
-        url = urlsplit(authority)
-        name = "".join(char if char.isalnum() or char in ".-" else "_" for char in url.netloc + url.path)
-        return None if self.directory is None else self.directory / "accounts" / f"{name[:200]}.json"
-
-
 class Account:
     """Sends the requests of one account, which is created when it is first needed.
 
@@ -177,6 +95,8 @@ class Account:
         self._nonce = ""
         self._directory: Directory | None = None
         self._directory_until = 0.0
+        #: Is held while the account is registered, or gets another key.
+        self._changing = DeferredLock()
 
     @property
     def key(self) -> EllipticCurvePrivateKey:
@@ -200,6 +120,10 @@ class Account:
         """Return the ACME account's key, URL and issuer names, after registering the account with the CA and saving it
         if necessary.
         """
+        async with self._changing:
+            return await self._registered()
+
+    async def _registered(self) -> SavedAccount:
         key = self.key
         directory = await self.directory()
         url = self._saved.url
@@ -209,7 +133,7 @@ class Account:
                 payload["contact"] = [f"mailto:{self._config.email}"]
             if directory.meta.external_account_required:
                 payload["externalAccountBinding"] = self._binding(key, directory.new_account)
-            url = (await self._post(directory.new_account, payload, "")).header("location")
+            url = (await self._post(directory.new_account, payload, key)).header("location")
         issuers = directory.meta.issuer_domain_names or directory.meta.caa_identities
         account = SavedAccount(self._saved.key, url, issuers, directory.meta.account_hash_prefix)
         if account != self._saved:
@@ -234,20 +158,117 @@ class Account:
         """
         account = await self.saved()
         try:
-            return await self._post(url, payload, account.url)
+            return await self._post(url, payload, account.private_key, account.url)
         except Refused as error:
-            if error.problem.kind != "accountDoesNotExist":
+            # A wrong signature has no problem type of its own.
+            if error.problem.kind not in (*_NO_ACCOUNT, "malformed"):
                 raise
-        # Test authorities forget accounts.
-        self._saved = SavedAccount(self._saved.key)
-        return await self._post(url, payload, (await self.saved()).url)
+            async with self._changing:
+                if error.problem.kind == "accountDoesNotExist":
+                    self._use(self._saved.key, "")  # Test authorities forget accounts.
+                elif self._saved == account:
+                    if await self._find(account.key) == account.url:
+                        raise
+                    await self._recover()
+        account = await self.saved()
+        return await self._post(url, payload, account.private_key, account.url)
 
-    async def _post(self, url: str, payload: object, account: str) -> Document:
+    async def revoke(self, files: CertificateFiles) -> None:
+        """Revoke a certificate with its own key, which works whichever account has ordered it."""
+        url = (await self.directory()).revoke_cert
+        if not url:
+            raise PicoError("it offers no revocation")
+        try:
+            await self._post(url, revocation(files.chain), load_key(files.key.decode()))
+        except Refused as error:
+            if error.problem.kind != "alreadyRevoked":
+                raise
+
+    # Changing the key
+
+    async def end_retired_keys(self) -> None:
+        """Give the account the key from the present secret, and deactivate any further account of a retired key.
+
+        Each step first asks the CA what is true, so it can be repeated after a lost response, and on every node.
+        """
+        async with self._changing:
+            for key in self._files.load_retired(self.authority).keys:
+                if url := await self._find(key):
+                    await self._end(key, url)
+                self._key = None  # Another process may have changed the file.
+                if dump_key(self.key).decode() == key:
+                    await self._recover(is_ended=bool(url))
+                retired = self._files.load_retired(self.authority)
+                others = tuple(each for each in retired.keys if each != key)
+                self._files.save_retired(self.authority, replace(retired, keys=others))
+
+    async def _end(self, key: str, account: str) -> None:
+        old = load_key(key)
+        new = self._files.next_key(self.authority)
+        url = (await self.directory()).key_change
+        if url and not await self._find(new):
+            await self._post(url, key_change(old, load_key(new), url, account), old, account)
+            _log.info("the account {account} has a new key", account=account)
+        else:
+            await self._post(account, {"status": "deactivated"}, old, account)
+            _log.info("deactivated the account {account}", account=account)
+
+    async def _recover(self, *, is_ended: bool = False) -> None:
+        """Go on with another key, because the saved key no longer has its account.
+
+        :param is_ended: whether this node has just taken the account from that key.
+        """
+        former = self._saved
+        keys = [each for each in self._files.derived_keys(self.authority) if each != former.key]
+        # The former key may have leaked, so it gets no new account.
+        key = keys[0] if keys else dump_key(make_key()).decode()
+        url = ""
+        for candidate in keys:
+            if url := await self._find(candidate):
+                key = candidate
+                break
+        if former.url not in ("", url):
+            if not is_ended and await self._exists(former):
+                _log.warn("the account {url} has a key that this node lacks, and may still work", url=former.url)
+                retired = self._files.load_retired(self.authority)
+                self._files.save_retired(self.authority, replace(retired, lost=former.url))
+            _log.warn("this node gets a new account; for dns-persist-01, 'pico doctor' then prints the new DNS record")
+        self._use(key, url)
+
+    def _use(self, key: str, url: str) -> None:
+        account = replace(self._saved, key=key, url=url)
+        self._files.save(self.authority, account)
+        self._saved = account
+        self._key = account.private_key
+
+    async def _find(self, key: str) -> str:
+        """Return the URL of a key's account; empty if the key has no valid account."""
+        url = (await self.directory()).new_account
+        try:
+            document = await self._post(url, {"onlyReturnExisting": True}, load_key(key))
+        except Refused as error:
+            if error.problem.kind not in _NO_ACCOUNT:
+                raise
+            return ""
+        is_closed = parse(document.body, AccountStatus).status in ("deactivated", "revoked")
+        return "" if is_closed else document.header("location")
+
+    async def _exists(self, account: SavedAccount) -> bool:
+        """Return whether an account may still work with another key."""
+        try:
+            await self._post(account.url, None, account.private_key, account.url)
+        except Refused as error:
+            return error.problem.kind != "accountDoesNotExist" and "deactivated" not in error.problem.detail
+        return True
+
+    # Requests
+
+    async def _post(self, url: str, payload: object, key: EllipticCurvePrivateKey, account: str = "") -> Document:
         headers = {"Content-Type": "application/jose+json"}
         for _ in range(_NONCE_ATTEMPTS):
             nonce = self._nonce or await self._new_nonce()
             self._nonce = ""
-            document = await self._request("POST", url, headers, sign(self.key, url, nonce, payload, account))
+            document = await self._request("POST", url, headers, sign(key, url, nonce, payload, account))
             self._nonce = document.header("replay-nonce")
             try:
                 return _checked(document)
@@ -301,7 +322,7 @@ def _checked(document: Document) -> Document:
         detail = f": {problem.reason}" if problem.detail else ""
         raise CAUnavailable(f"it responded with status {document.status}{detail}", retry_after(document))
     terms = _TERMS.search(", ".join(document.headers.getRawHeaders("link", [])))
-    raise Refused(msgspec.structs.replace(problem, terms=terms[1] if terms else ""), retry_after(document))
+    raise Refused(replace(problem, terms=terms[1] if terms else ""), retry_after(document))
 
 
 def _timed_out(_: object, seconds: float) -> Document:

@@ -18,7 +18,8 @@ from pico.config.server import ACME
 from pico.errors import ConfigError, PicoError
 from pico.net.tls_endpoint import make_trust
 from pico.net.web_client import MAX_REDIRECTS, WebClient
-from pico.node.acme.account import Account, AccountFiles, CAUnavailable, Refused, retry_after
+from pico.node.acme.account import Account, CAUnavailable, Refused, retry_after
+from pico.node.acme.account_files import AccountFiles
 from pico.node.acme.messages import (
     Authorization,
     CertificateFiles,
@@ -98,7 +99,7 @@ class Authority:
     def __init__(self, account: Account, clock: IReactorTime, challenge: str) -> None:
         """:param challenge: the value of ``acme.challenge``: a challenge type, or ``auto``."""
         self.name = account.authority.split("/")[2]
-        self._account = account
+        self.account = account
         self._clock = clock
         self._challenge = challenge
         self._succeeded = ""
@@ -159,10 +160,10 @@ class Authority:
         """
         identifier = certificate_id(leaf)
         try:
-            url = (await self._account.directory()).renewal_info
+            url = (await self.account.directory()).renewal_info
             if not url or not identifier:
                 return None
-            document = await self._account.get(f"{url}/{identifier}")
+            document = await self.account.get(f"{url}/{identifier}")
             window = parse(document.body, RenewalInfo).suggested_window
             check_window(window, leaf)
             return window
@@ -175,7 +176,7 @@ class Authority:
 
         :param issuers: the issuer names from a challenge; by default the names in the CA's directory.
         """
-        return (await self._account.saved()).records(domain, issuers)
+        return (await self.account.saved()).records(domain, issuers)
 
     def _kinds(self, names: Sequence[str]) -> Sequence[str]:
         """Return the challenge types to try, starting with the type that succeeded last."""
@@ -193,18 +194,18 @@ class Authority:
             order = await self._settled(url, Order, "pending")
         key = make_key()
         if order.status == "ready":
-            document = await self._account.post(order.finalize, {"csr": encode(make_request(key, names))})
+            document = await self.account.post(order.finalize, {"csr": encode(make_request(key, names))})
             order = parse(document.body, Order)
         if order.status == "processing":
             order = await self._settled(url, Order, "processing")
         if order.status != "valid":
             raise Refused(order.error or Problem(detail=f"the order is {order.status}"))
-        chain = (await self._account.post(order.certificate)).body
+        chain = (await self.account.post(order.certificate)).body
         check_chain(chain, key, names)
         return CertificateFiles(chain, dump_key(key))
 
     async def _new_order(self, names: Sequence[str], replaces: bytes) -> tuple[str, Order]:
-        directory = await self._account.directory()
+        directory = await self.account.directory()
         order = NewOrder(tuple({"type": "dns", "value": name} for name in names))
         previous = ""
         if replaces and directory.renewal_info:
@@ -220,7 +221,7 @@ class Authority:
         return await self._send_order(directory.new_order, order)
 
     async def _send_order(self, url: str, order: NewOrder) -> tuple[str, Order]:
-        document = await self._account.post(url, order)
+        document = await self.account.post(url, order)
         return document.header("location"), parse(document.body, Order)
 
     async def _authorize(self, url: str, kind: str, responder: IResponder) -> None:
@@ -228,7 +229,7 @@ class Authority:
 
         :raises NotAuthorized: the authority does not accept the proof.
         """
-        authorization = parse((await self._account.post(url)).body, Authorization)
+        authorization = parse((await self.account.post(url)).body, Authorization)
         if authorization.status == "valid":
             return
         name = authorization.identifier.value
@@ -238,14 +239,14 @@ class Authority:
         async with AsyncExitStack() as published:
             if kind != _PERSISTENT:
                 await self._publish(name, offer, responder, published)
-            await self._account.post(offer.url, {})
+            await self.account.post(offer.url, {})
             authorization = await self._settled(url, Authorization, "pending")
         if authorization.status != "valid":
             record = await self._record_for(offer, name)
             raise NotAuthorized(authorization.problem, f"check this DNS record: {record}" if record else "")
 
     async def _publish(self, name: str, offer: Offer, responder: IResponder, published: AsyncExitStack) -> None:
-        challenge = Challenge(offer.type, name, offer.token, authorize(self._account.key, offer.token))
+        challenge = Challenge(offer.type, name, offer.token, authorize(self.account.key, offer.token))
         published.callback(responder.withdraw, challenge)
         await responder.publish(challenge)
 
@@ -259,7 +260,7 @@ class Authority:
         """Poll a resource until its status is not in ``unsettled``, and return it."""
         delay = _MIN_POLL
         while True:
-            document = await self._account.post(url)
+            document = await self.account.post(url)
             resource = parse(document.body, kind)
             if resource.status not in unsettled:
                 return resource
@@ -310,6 +311,25 @@ class Authorities:
             if window is not None:
                 return renewal_time(leaf, window)
         return renewal_time(leaf, None)
+
+    async def revoke(self, files: CertificateFiles) -> None:
+        reasons = []
+        for authority in self._authorities:
+            try:
+                return await authority.account.revoke(files)
+            except PicoError as error:
+                reasons.append(f"{authority.name}: {error}")
+        raise PicoError(". ".join(reasons))
+
+    async def end_retired_keys(self) -> None:
+        reasons = []
+        for authority in self._authorities:
+            try:
+                await authority.account.end_retired_keys()
+            except PicoError as error:
+                reasons.append(f"{authority.name}: {error}")
+        if reasons:
+            raise PicoError(". ".join(reasons))
 
     async def persistent_records(self, domain: str) -> Sequence[DNSRecord]:
         """Return the records that ``dns-persist-01`` needs: one for each authority that offers it."""

@@ -52,15 +52,18 @@ class Copier:
         *,
         is_wanted: Callable[[str, float], bool],
         keep: Callable[[Issued], None],
+        retire: Callable[[Sequence[str]], None],
     ) -> None:
         """:param others: lists the other nodes that are active.
         :param is_wanted: decides by a certificate's name and expiry time whether to fetch it.
+        :param retire: gets the fingerprints of the certificates that another node has retired.
         """
         self._peers = peers
         self._others = others
         self._clock = clock
         self._is_wanted = is_wanted
         self._keep = keep
+        self._retire = retire
 
     async def run(self) -> None:
         """Copy certificates until cancelled."""
@@ -81,7 +84,9 @@ class Copier:
     async def _copy_from(self, node: NodeId) -> None:
         after = ""
         while True:
-            listed = (await self._peers.ask(node, ListQuestion(after), ListAnswer)).certificates
+            answer = await self._peers.ask(node, ListQuestion(after), ListAnswer)
+            self._retire(answer.retired)
+            listed = answer.certificates
             for name, expires in listed:
                 # The name becomes the name of a file.
                 if is_public_host(name.removeprefix("*.")) and self._is_wanted(name, expires):

@@ -126,6 +126,18 @@ class IAuthorities(Protocol):
         certificate's lifetime, or half for a short-lived certificate.
         """
 
+    async def revoke(self, files: CertificateFiles) -> None:
+        """Revoke a certificate because its key may have leaked.
+
+        :raises PicoError: no authority has confirmed that.
+        """
+
+    async def end_retired_keys(self) -> None:
+        """Take the accounts away from the keys that ``pico keys retire`` has listed.
+
+        :raises PicoError: such a key may still work.
+        """
+
 
 _T = TypeVar("_T")
 
@@ -206,6 +218,14 @@ class Directory(msgspec.Struct, frozen=True, rename="camel"):
     new_order: str
     renewal_info: str = ""
     meta: Meta = Meta()
+    key_change: str = ""
+    revoke_cert: str = ""
+
+
+class AccountStatus(msgspec.Struct, frozen=True):
+    """What a CA says about an account: ``valid``, ``deactivated`` or ``revoked``."""
+
+    status: str = "valid"
 
 
 class Order(msgspec.Struct, frozen=True):
@@ -296,6 +316,9 @@ def parse(text: bytes, kind: type[_T]) -> _T:
 #: The order of the curve P-256.
 _ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
 
+#: The reason for a revocation (RFC 5280 section 5.3.1).
+_KEY_COMPROMISE = 1
+
 _signer = PyJWS()
 
 
@@ -322,6 +345,17 @@ def sign(key: EllipticCurvePrivateKey, url: str, nonce: str, payload: object, ac
     sender: dict[str, object] = {"kid": account} if account else {"jwk": _public(key)}
     body = b"" if payload is None else msgspec.json.encode(payload)
     return msgspec.json.encode(_flattened(body, key, "ES256", {"nonce": nonce, "url": url, **sender}))
+
+
+def key_change(old: EllipticCurvePrivateKey, new: EllipticCurvePrivateKey, url: str, account: str) -> dict[str, str]:
+    """Make the payload with which an account changes its key (RFC 8555 section 7.3.5). The new key signs it."""
+    payload = msgspec.json.encode({"account": account, "oldKey": _public(old)})
+    return _flattened(payload, new, "ES256", {"jwk": _public(new), "url": url})
+
+
+def revocation(chain: bytes) -> dict[str, object]:
+    """Make the payload that revokes a certificate (RFC 8555 section 7.6)."""
+    return {"certificate": encode(leaf_of(chain).public_bytes(Encoding.DER)), "reason": _KEY_COMPROMISE}
 
 
 def bind_account(key: EllipticCurvePrivateKey, url: str, key_id: str, hmac_key: str) -> dict[str, str]:

@@ -15,6 +15,7 @@ import hmac
 import os
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from hashlib import sha256
 from typing import TypeVar
 
@@ -63,21 +64,25 @@ class CertificateQuestion(msgspec.Struct, frozen=True, tag="certificate"):
     :ivar name: the certificate's first name, as in :class:`~pico.node.acme.store.Issued`.
     :ivar order: whether to order it if no node has a current one. Otherwise only the node's own copy is wanted.
     :ivar invented: see :class:`~pico.node.acme.limits.OrderLimits`.
+    :ivar retired: the fingerprint of a certificate for that name whose key was retired; may be empty.
     """
 
     name: str
     order: bool = False
     invented: bool = False
+    retired: str = ""
 
 
 class ChallengeQuestion(msgspec.Struct, frozen=True, tag="challenge"):
     """A request to another node for its pending challenges for a name.
 
     :ivar kind: the challenge type, as in :class:`~pico.node.acme.messages.Challenge`.
+    :ivar relayed: whether another process of the same node has forwarded the request.
     """
 
     kind: str
     name: str
+    relayed: bool = False
 
 
 class ListQuestion(msgspec.Struct, frozen=True, tag="list"):
@@ -91,12 +96,14 @@ class CertificateAnswer(msgspec.Struct, frozen=True):
 
     :ivar busy: whether the certificate is still being ordered, so that the request should be repeated.
     :ivar reason: why the certificate cannot be obtained or renewed now.
+    :ivar retired: the fingerprint of the node's certificate if its key was retired. It is then not sent.
     """
 
     chain: bytes = b""
     key: bytes = b""
     busy: bool = False
     reason: str = ""
+    retired: str = ""
 
 
 class ChallengeAnswer(msgspec.Struct, frozen=True):
@@ -108,9 +115,12 @@ class ChallengeAnswer(msgspec.Struct, frozen=True):
 class ListAnswer(msgspec.Struct, frozen=True):
     """The response to a request for a list: sorted pairs of a certificate's name and its expiry in seconds since the
     epoch.
+
+    :ivar retired: the fingerprints of the most recently retired certificates, for a node that has missed that.
     """
 
     certificates: tuple[tuple[str, float], ...] = ()
+    retired: tuple[str, ...] = ()
 
 
 Question = CertificateQuestion | ChallengeQuestion | ListQuestion
@@ -217,12 +227,15 @@ class Peers:
 def make_peer_site(
     credentials: Credentials,
     clock: IReactorTime,
-    answer: Callable[[Question], Awaitable[AnyAnswer]],
+    answer: Callable[[Question], Awaitable[AnyAnswer | None]],
 ) -> Site:
     """Create the HTTP site that answers other nodes' requests for certificates and challenges."""
 
     async def respond(question: Question, sealed: bytes) -> Response:
-        text = msgspec.json.encode(await answer(question))
+        found = await answer(question)
+        if found is None:
+            return error_page(http.NOT_FOUND, "no automatic certificates")
+        text = msgspec.json.encode(found)
         return make_page(seal(credentials.keys, text, sealed), b"application/octet-stream")
 
     def ask(request: PageRequest) -> Deferred[Response] | Response:
@@ -235,6 +248,13 @@ def make_peer_site(
         return Deferred.fromCoroutine(respond(question, sealed))
 
     return make_site({_PATH: ask}, clock=clock, max_connections=_MAX_CONNECTIONS)
+
+
+async def answer_without_certificates(question: Question) -> AnyAnswer | None:
+    """Answer for a node without automatic certificates, which only confirms that it serves no retired certificate."""
+    if isinstance(question, CertificateQuestion) and question.retired and not question.order:
+        return CertificateAnswer()
+    return None
 
 
 _log = Logger(namespace="acme")
@@ -260,8 +280,10 @@ class Challenges:
         others: Callable[[], Sequence[NodeId]],
         peers: Peers | None,
         is_expected: Callable[[str], bool],
+        processes: Callable[[], Sequence[NodeId]] = tuple,
     ) -> None:
         """:param others: lists the other nodes that are active.
+        :param processes: lists this node's other processes. They may have an order while this one has the ports.
         :param peers: ``None`` if other nodes cannot be asked.
         :param is_expected: returns whether a challenge for a name is plausible. Anyone can request any name, and a
             lookup at other nodes costs much more than that request.
@@ -270,6 +292,7 @@ class Challenges:
         self.others = others
         self.peers = peers
         self._is_expected = is_expected
+        self._processes = processes
         self._published: dict[Challenge, None] = {}
         self._lookups: dict[ChallengeQuestion, list[Deferred[Sequence[tuple[str, str]]]]] = {}
 
@@ -286,6 +309,16 @@ class Challenges:
             for each in self._published
             if (each.kind, each.name) == (question.kind, question.name)
         ]
+
+    async def of_this_node(self, question: ChallengeQuestion) -> Sequence[tuple[str, str]]:
+        """Like :meth:`published`, but include this node's other processes, which no other node can reach."""
+        found = list(self.published(question))
+        if self.peers is not None and not question.relayed:
+            relayed = ChallengeQuestion(question.kind, question.name, relayed=True)
+            for process in self._processes():
+                with suppress(PicoError):  # It has just ended.
+                    found += (await self.peers.ask(process, relayed, ChallengeAnswer)).challenges
+        return found
 
     async def find(self, kind: str, name: str) -> Sequence[tuple[str, str]]:
         """Return the tokens and key authorizations for a name, from this node or from the node that placed the
@@ -304,7 +337,7 @@ class Challenges:
             return ()
         waiting = self._lookups[question] = []
         try:
-            found = await self._ask(question, self.peers)
+            found = await self.of_this_node(question) or await self._ask(question, self.peers)
         finally:
             del self._lookups[question]
             for each in list(waiting):

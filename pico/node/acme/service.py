@@ -9,7 +9,7 @@ has asked it for; see :mod:`pico.node.acme.copies`.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from datetime import datetime
 from math import inf
 
@@ -41,6 +41,7 @@ from pico.node.acme.peers import (
     Question,
     ranked,
 )
+from pico.node.acme.retirement import FIRST_RETRY, RetiredCertificates
 from pico.node.acme.store import CertificateStore, Issued, read_issued
 
 _log = Logger(namespace="acme")
@@ -77,6 +78,9 @@ _QUIET = 5.0
 
 #: The seconds after which a renewal that failed on another node is retried.
 _RETRY = 3600.0
+
+#: Seconds after the node's start from which a retired certificate is given up if no agent serves its name.
+UNUSED_AFTER = 600.0
 
 
 @attrs.frozen
@@ -138,16 +142,18 @@ class AutomaticCertificates:
         clock: IReactorTime,
         time_of_day: Callable[[], float],
         listen_dns: Callable[[FindProofs], Sequence[IListeningPort]] | None = None,
-        retired: Collection[str] = (),
+        retired: RetiredCertificates,
     ) -> None:
         """:param challenges: answers challenges, and provides the list of other nodes and the client for them.
         :param permitted: decides whether a hostname may get a certificate.
         :param listen_dns: opens the ports of the DNS server, if challenges need it.
-        :param retired: the fingerprints of certificates whose keys may have leaked. They are renewed at once.
+        :param retired: the certificates whose keys may have leaked, which are replaced early.
         """
         self._authorities = authorities
         self._store = store
-        self._retired = frozenset(retired)
+        self.retired = retired
+        self._revoking: Deferred[None] = succeed(None)
+        self._started = inf
         self._challenges = challenges
         self._limits = limits
         self._permitted = permitted
@@ -172,8 +178,10 @@ class AutomaticCertificates:
         """Load the stored certificates, and open the ports of the DNS server that answers ``dns-01`` challenges, if
         needed.
         """
-        for issued in self._store.load():
+        stored = list(self._store.load())
+        for issued in stored:
             self._hold(issued)
+        self.retired.open(stored)
         self._limits.orders = self._store.load_orders()
         if self._listen_dns is not None:
             try:
@@ -183,12 +191,21 @@ class AutomaticCertificates:
 
     def start(self) -> None:
         """Begin to obtain, copy and renew certificates, now that the other nodes are known."""
+        self._started = self._clock.seconds()
+        self._run(self.retired.end_account_keys(), "ending the retired keys of accounts")
         self._check()
+        self._revoke()
         if self._peers is not None:
-            copier = Copier(self._peers, self._others, self._clock, is_wanted=self._is_newer, keep=self._keep)
-            copying = Deferred.fromCoroutine(copier.run())
-            self._tasks.add(copying)
-            background(copying, _log, "copying certificates")
+            copier = Copier(
+                self._peers, self._others, self._clock, is_wanted=self._is_newer, keep=self._keep, retire=self._retire
+            )
+            self._run(copier.run(), "copying certificates")
+
+    def _run(self, work: Coroutine[Deferred[None], object, None], description: str) -> Deferred[None]:
+        task = Deferred.fromCoroutine(work)
+        self._tasks.add(task)
+        background(task, _log, description)
+        return task
 
     def stop(self) -> None:
         for port in self._dns_ports:
@@ -259,10 +276,13 @@ class AutomaticCertificates:
         """Answer another node's request for a certificate, a list of certificates, or a challenge."""
         if isinstance(question, ListQuestion):
             names = sorted(name for name in self._held if name > question.after)[:MAX_LISTED]
-            return ListAnswer(tuple((name, self._held[name].issued.expires.timestamp()) for name in names))
+            listed = tuple((name, self._held[name].issued.expires.timestamp()) for name in names)
+            return ListAnswer(listed, tuple(self.retired.fingerprints)[-MAX_LISTED:])
         if isinstance(question, ChallengeQuestion):
-            return ChallengeAnswer(tuple(self._challenges.published(question)))
+            return ChallengeAnswer(tuple(await self._challenges.of_this_node(question)))
         name = question.name
+        if question.retired:
+            self._retire([question.retired])
         if question.order and self._due(name):
             ordered = self._join(self._ordering, Permission(name, question.invented), self._order)
             if ordered is not None:
@@ -272,6 +292,8 @@ class AutomaticCertificates:
         held = self._held.get(name)
         problem = self._problems.get(name)
         reason = problem.reason if problem is not None else ""
+        if retired := self._retired_key(name):
+            return CertificateAnswer(reason=reason, retired=retired)
         if held is not None and not self._expired(held):
             return CertificateAnswer(held.issued.chain, held.issued.key, reason=reason)
         return CertificateAnswer(reason=reason or "too many certificate orders are in progress")
@@ -294,30 +316,31 @@ class AutomaticCertificates:
 
     def _due(self, name: str) -> bool:
         held = self._held.get(name)
-        return held is None or self._time_of_day() >= held.renew_at
+        return held is None or self._time_of_day() >= held.renew_at or held.issued in self.retired
 
     def _is_newer(self, name: str, expires: float) -> bool:
-        """Return whether a certificate is still valid, and lasts longer than this node's certificate for the name."""
-        held = self._held.get(name)
-        return expires > max(self._time_of_day(), held.issued.expires.timestamp() if held is not None else 0)
+        """Return whether a certificate is still valid, and would take the place of this node's certificate."""
+        return expires > max(self._time_of_day(), self._usable_until(name))
 
-    def _hold(self, issued: Issued) -> bool:
-        """Start using a certificate, unless the current certificate expires no earlier. Return whether it is used."""
-        former = self._held.get(issued.name)
-        if former is not None and former.issued.expires >= issued.expires:
-            return False
-        renew_at = renewal_time(leaf_of(issued.chain), None)
-        if issued.fingerprint in self._retired:
-            renew_at = issued.begins.timestamp()
-        self._held[issued.name] = Held(issued, renew_at)
+    def _usable_until(self, name: str) -> float:
+        held = self._held.get(name)
+        return 0.0 if held is None or held.issued in self.retired else held.issued.expires.timestamp()
+
+    def _hold(self, issued: Issued) -> None:
+        self._held[issued.name] = Held(issued, renewal_time(leaf_of(issued.chain), None))
         self._problems.pop(issued.name, None)
-        return True
 
     def _keep(self, issued: Issued) -> None:
-        if not self._hold(issued):
+        """Start using a certificate, unless it is retired, or the current certificate can be used as long."""
+        if issued in self.retired or issued.expires.timestamp() <= self._usable_until(issued.name):
             return
+        if issued.name in self._held:
+            self._set_aside(self._held[issued.name].issued)
+        self._hold(issued)
         self._store.save(issued)
-        # Ask soon when to renew it.
+        self._check_soon()  # That asks when to renew it.
+
+    def _check_soon(self) -> None:
         if self._timer is not None and self._timer.active():
             left = self._timer.getTime() - self._clock.seconds()
             self._timer.reset(min(max(left, 0), _LEAST_PAUSE))
@@ -368,7 +391,7 @@ class AutomaticCertificates:
     async def _obtain(self, permission: Permission) -> None:
         """Get a certificate from the node that is responsible for it, or order it if this node is responsible."""
         name = permission.certificate
-        question = CertificateQuestion(name, order=True, invented=permission.invented)
+        question = CertificateQuestion(name, order=True, invented=permission.invented, retired=self._retired_key(name))
         until = self._clock.seconds() + _PEER_TIMEOUT
         while self._clock.seconds() < until:
             answer = await self._ask_responsible(question)
@@ -458,7 +481,7 @@ class AutomaticCertificates:
         if peers is None:
             return
         others = [node for node in self._ranked(name) if node != self._own][:_ASKED]
-        question = CertificateQuestion(name)
+        question = CertificateQuestion(name, retired=self._retired_key(name))
         asked = [Deferred.fromCoroutine(peers.ask(node, question, CertificateAnswer)) for node in others]
         for succeeded, answer in await DeferredList(asked, consumeErrors=True):
             if succeeded and answer.chain:
@@ -466,6 +489,36 @@ class AutomaticCertificates:
 
     def _ranked(self, name: str) -> Sequence[NodeId]:
         return ranked([self._own, *self._others()], registered_domain(name))
+
+    # Retired keys
+
+    def unreplaced(self) -> int:
+        """Return the number of retired certificates that this node still serves."""
+        return sum(held.issued in self.retired for held in self._held.values())
+
+    def _retired_key(self, name: str) -> str:
+        """Return the fingerprint of this node's certificate for a name if it is retired, and otherwise nothing."""
+        held = self._held.get(name)
+        return held.issued.fingerprint if held is not None and held.issued in self.retired else ""
+
+    def _retire(self, fingerprints: Sequence[str]) -> None:
+        """Retire those of this node's certificates that another node has retired."""
+        if news := set(fingerprints).difference(self.retired.fingerprints):
+            for held in self._held.values():
+                if held.issued.fingerprint in news:
+                    self.retired.add(held.issued)
+                    held.check_at = 0.0
+                    self._check_soon()
+
+    def _set_aside(self, issued: Issued) -> None:
+        self.retired.keep_replaced(issued)
+        if issued in self.retired:
+            self._revoke()
+
+    def _revoke(self) -> None:
+        if self._revoking.called:
+            self._tasks.discard(self._revoking)
+            self._revoking = self._run(self.retired.revoke_all(), "revoking certificates")
 
     # Renewal
 
@@ -475,7 +528,7 @@ class AutomaticCertificates:
         for name, problem in list(self._problems.items()):
             if name not in self._held and now >= problem.since + _FORGOTTEN:
                 del self._problems[name]
-        due = [held for held in self._held.values() if now >= held.check_at]
+        due = sorted((held for held in self._held.values() if now >= held.check_at), key=lambda held: held.check_at)
         for held in due[:_CHECKED]:
             self._review(held, now)
         next_check = min((held.check_at for held in self._held.values()), default=inf)
@@ -488,13 +541,17 @@ class AutomaticCertificates:
         permission = self._permitted(name.replace("*", "any"))
         held.needed = permission is not None and permission.certificate == name
         held.check_at = now + _interval(held)
+        is_retired = held.issued in self.retired
+        if is_retired:
+            held.check_at = now + (_MOST_PAUSE if name in self._problems else FIRST_RETRY)
         if permission is None or not held.needed:
-            if self._expired(held):
+            if self._expired(held) or (is_retired and self._clock.seconds() >= self._started + UNUSED_AFTER):
+                self._set_aside(held.issued)
                 del self._held[name]
                 self._store.remove(name)
-        elif now >= held.renew_at:
+        elif now >= held.renew_at or (is_retired and self.retired.is_settled()):
             self._join(self._obtaining, permission, self._obtain)
-        else:
+        elif not is_retired:
             background(Deferred.fromCoroutine(self._plan(held)), _log, "planning a renewal")
 
     async def _plan(self, held: Held) -> None:

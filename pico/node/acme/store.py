@@ -76,6 +76,10 @@ def _encode_issued(issued: Issued) -> bytes:
     return issued.key.rstrip() + b"\n" + issued.chain
 
 
+def _unique_name(issued: Issued) -> str:
+    return f"{issued.fingerprint[:8]}.{issued.name}"
+
+
 class CertificateStore:
     """Keeps each certificate with its key in one file, so that they always belong together."""
 
@@ -104,6 +108,20 @@ class CertificateStore:
     def remove(self, name: str) -> None:
         with suppress(OSError):
             self._file(name).path.unlink()
+
+    def load_replaced(self) -> Iterator[Issued]:
+        """Load the certificates that others have replaced. They stay while they are valid, so they can be revoked."""
+        return (attrs.evolve(each, name=each.name.partition(".")[2]) for each in self._replaced().load())
+
+    def save_replaced(self, issued: Issued) -> None:
+        file = self._replaced()._file(_unique_name(issued))
+        self._saver.save(file, issued, "after a restart, this node cannot revoke that certificate")
+
+    def remove_replaced(self, issued: Issued) -> None:
+        self._replaced().remove(_unique_name(issued))
+
+    def _replaced(self) -> CertificateStore:
+        return CertificateStore(self._directory / "replaced", self._saver)
 
     def load_orders(self) -> Orders:
         """Load the order history, so that the rate limits also hold for a node that restarts often."""

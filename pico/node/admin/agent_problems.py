@@ -22,6 +22,9 @@ _NAMED: Final = 3
 #: The number of the most recent offline agents whose failed requests do not count as further problems.
 _EXPLAINED: Final = 1000
 
+#: Holds for the presence of an agent that was online in a restored backup, and has not connected since.
+_IS_RESTORED: Final = """state LIKE '%"restored":true%'"""
+
 #: Seconds for which the overview waits for the database.
 _TIMEOUT: Final = 2.0
 
@@ -36,17 +39,29 @@ async def find_problems(ledger: Ledger, tenant: str) -> Sequence[Problem]:
         return [Problem(unknown, "the database is unavailable", urgent=False)] if tenant else []
     try:
         return await ledger.read(
-            tenant, lambda read: [*_offline(read), *_failing(read), *_shared(read), *_copied(read)], timeout=_TIMEOUT
+            tenant,
+            lambda read: [*_not_back(read), *_offline(read), *_failing(read), *_shared(read), *_copied(read)],
+            timeout=_TIMEOUT,
         )
     except RequestError:
         return [Problem(unknown, "the database has not responded", urgent=False)]
 
 
+def _not_back(transaction: Transaction) -> list[Problem]:
+    if not transaction.execute("SELECT 1 FROM restores"):
+        return []
+    ((count,),) = transaction.execute(f"SELECT count(*) {MISSED} AND {_IS_RESTORED}")
+    what = "1 agent has" if count == 1 else f"{count:,} agents have"
+    advice = "point the DNS records at this server, and stop the former server, because agents stay there while it runs"
+    return [Problem(f"{what} not connected since the restore", advice)] if count else []
+
+
 def _offline(transaction: Transaction) -> list[Problem]:
-    rows = transaction.execute(f"SELECT tenant, name, serves {MISSED} ORDER BY since DESC LIMIT {_EXPLAINED}")
+    missed = f"{MISSED} AND NOT {_IS_RESTORED}"
+    rows = transaction.execute(f"SELECT tenant, name, serves {missed} ORDER BY since DESC LIMIT {_EXPLAINED}")
     if not rows:
         return []
-    ((count,),) = transaction.execute(f"SELECT count(*) {MISSED}")
+    ((count,),) = transaction.execute(f"SELECT count(*) {missed}")
     names = ", ".join(full_name(row.tenant, row.name) for row in rows[:_NAMED])
     unserved = frozenset(
         full_name(row.tenant, endpoint)

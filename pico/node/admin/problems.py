@@ -27,6 +27,31 @@ _GAUGES = {
     ),
 }
 
+_NEW_BACKUP = "make a new one with 'pico backup', or with 'pico service restart backup' if you have the timer"
+
+#: Samples of a node's gauges that are not 0 if something is wrong.
+_WARNINGS = {
+    'pico_backup_outdated{reason="age"}': (
+        "the last backup is more than 36 hours old; 'pico service logs backup' or the log of your own job says why"
+    ),
+    'pico_backup_outdated{reason="secret"}': f"the secrets have changed since the last backup; {_NEW_BACKUP}",
+    'pico_backup_outdated{reason="domain"}': f"the domain has changed since the last backup; {_NEW_BACKUP}",
+    'pico_backup_outdated{reason="database"}': f"the database has moved since the last backup; {_NEW_BACKUP}",
+    'pico_retired_keys_pending{step="account"}': (
+        "a retired key still works for the ACME account; the node keeps trying to change it, and its log says more"
+    ),
+    'pico_retired_keys_pending{step="lost_account"}': (
+        "the former ACME account has a key that this node lacks, and may still order certificates; unless a restore "
+        "explains that, tell the certificate authority; deleting accounts/*.retired in state_dir ends this warning"
+    ),
+    'pico_retired_keys_pending{step="replacement"}': (
+        "a certificate with a retired key is still in use; it is replaced once 'pico keys retire' has run on all nodes"
+    ),
+    'pico_retired_keys_pending{step="revocation"}': (
+        "a certificate with a retired key is not revoked yet; no node may still serve it, and the log says more"
+    ),
+}
+
 _EXPIRY = re.compile(r'pico_tls_certificate_expiry_timestamp_seconds\{port="(\w+)"\} (\S+)')
 
 _FAILING = re.compile(r"^pico_certificates_failing ([1-9]\d*)", re.MULTILINE)
@@ -46,6 +71,7 @@ _TOKEN = re.compile(r'^pico_token_expiry_timestamp_seconds\{token="([\w/@.+-]+)"
 METRICS = frozenset(
     {
         *_GAUGES,
+        *(sample.partition("{")[0] for sample in _WARNINGS),
         "pico_fleet_stranded_agents",
         "pico_fleet_unknown_agents",
         "pico_notify_failing_receivers",
@@ -92,6 +118,7 @@ def problems_in(metrics: str, now: float) -> Sequence[str]:
     :param now: the node's current time, in seconds since the epoch.
     """
     found = [problem for name, problem in _GAUGES.items() if f"\n{name} 0.0\n" in metrics]
+    found += [problem for sample, problem in _WARNINGS.items() if re.search(f"\n{re.escape(sample)} [1-9]", metrics)]
     failing = _FAILING.search(metrics)
     if failing is not None:
         what = "1 certificate" if failing[1] == "1" else f"{failing[1]} certificates"

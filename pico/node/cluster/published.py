@@ -108,6 +108,8 @@ class NodeProperty(enum.Enum):
     SECRETS = b"secrets"
     #: The releases that other nodes can copy; see :mod:`pico.node.fleet.releases.copies`.
     RELEASES = b"releases"
+    #: The last backup; see :mod:`pico.node.server.backups`.
+    BACKUP = b"backup"
     #: Tells the previous processes of a node that an operator has drained it. They are all leaving in any case.
     DRAINED = b"drained"
 

@@ -814,6 +814,7 @@ class AgentDetails(ListedAgent, kw_only=True):
         dict[str, str], msgspec.Meta(description="Each endpoint's name at the gateway and in SSH; empty if too long.")
     ] = {}
     replicas: Annotated[list[str], msgspec.Meta(description="The endpoints that are marked as replicas.")] = []
+    update_keys: Annotated[list[str], msgspec.Meta(description="The fingerprints of the keys that it trusts.")] = []
 
 
 class AgentPage(msgspec.Struct):
@@ -866,6 +867,12 @@ class Unconfirmed(msgspec.Struct):
 
     node: str
     reason: str
+
+
+class RemovalRequest(NamedAgent, frozen=True):
+    from_backup: Annotated[
+        bool, msgspec.Meta(description="Remove only the machine in a restored backup, and none that has replaced it.")
+    ] = False
 
 
 class Removal(msgspec.Struct):
@@ -963,23 +970,37 @@ class DatabaseHealth(enum.Enum):
     FAILING = "failing"
 
 
+class BackupStatus(msgspec.Struct):
+    """The last complete backup of any node."""
+
+    made: Annotated[datetime | None, msgspec.Meta(description="`null` if no backup is known.")]
+    daily: Annotated[bool, msgspec.Meta(description="Whether the nodes expect a backup every day.")]
+
+
 class DatabaseStatus(msgspec.Struct):
     """What this node has last found out about the database."""
 
     state: DatabaseHealth
     problem: str
+    backup: Annotated[BackupStatus | None, msgspec.Meta(description="Only for clients with all tenants.")] = None
 
 
 class Acceptance(msgspec.Struct):
     """The result of accepting a restored database."""
 
-    lost_changes: Annotated[int, msgspec.Meta(description="The joins, removals and other changes that it lacks.")]
+    lost_changes: Annotated[
+        int, msgspec.Meta(description="The joins, removals and other changes that it lacks; 0 if unknown.")
+    ]
     withdrawn_invitations: int
     removed_agents: Annotated[list[str], msgspec.Meta(description="Those whose removal the nodes still remembered.")]
     restricted_agents: Annotated[
         list[str], msgspec.Meta(description="Those that have lost an endpoint or a right again, or are private again.")
     ] = []
     adopted_agents: list[str] = []
+    unknown_agents: Annotated[list[str], msgspec.Meta(description="Those that are disconnected until adopted.")] = []
+    awaited_agents: Annotated[
+        list[str], msgspec.Meta(description="Those that have not presented their token since `pico restore`.")
+    ] = []
 
 
 class TenantFilter(Arguments, frozen=True):
@@ -1018,6 +1039,9 @@ class NodeKeys(msgspec.Struct):
 class KeysInUse(msgspec.Struct):
     nodes: Annotated[list[NodeKeys], msgspec.Meta(description="The first is the node that responds.")]
     processes: Annotated[list[int], msgspec.Meta(description="The IDs of its process and of that process's parent.")]
+    state_dir: Annotated[str, msgspec.Meta(description="Empty before version 0.6.0, like the fields below.")] = ""
+    state_inode: Annotated[str, msgspec.Meta(description="The inode number of that directory.")] = ""
+    settings: Annotated[list[str], msgspec.Meta(description="The names of the settings that it has set.")] = []
 
 
 class RetirementRequest(Arguments, frozen=True):

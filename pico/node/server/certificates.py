@@ -3,34 +3,37 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
 import attrs
 from twisted.internet.interfaces import IListeningPort
 
+from pico.base.exposition import Samples
 from pico.base.metrics import Metrics
 from pico.base.names import TLS, EndpointKey, NodeId, is_public_host
 from pico.config.addresses import parse_setting
 from pico.config.server import ServerConfig
 from pico.config.text import format_time
-from pico.errors import ConfigError
+from pico.errors import ConfigError, PicoError
 from pico.net.http.responses import Response
 from pico.net.pages.routes import json_page
 from pico.net.pages.site import PageRequest
-from pico.node.acme.account import AccountFiles
+from pico.node.acme.account_files import AccountFiles
 from pico.node.acme.authority import STAGING, directories, make_authorities
 from pico.node.acme.dns import ChallengeServer, FindChallenges, listen
 from pico.node.acme.limits import OrderLimits, registered_domain
 from pico.node.acme.messages import IAuthorities
-from pico.node.acme.peers import Challenges, Peers, make_peer_site
+from pico.node.acme.peers import Challenges, Peers, answer_without_certificates, make_peer_site
+from pico.node.acme.retirement import RetiredCertificates
 from pico.node.acme.service import AutomaticCertificates, Permission
 from pico.node.acme.store import CertificateStore
 from pico.node.admin.overview import Certificate
 from pico.node.cluster.member_table import Status
 from pico.node.proxy.domains import Domains
 from pico.node.server.cluster import ClusterPart
-from pico.node.server.key_history import read_history
+from pico.node.server.key_history import KeyHistory, history_file, read_history
 from pico.node.server.part import Part
 from pico.node.server.settings import make_domains
 from pico.node.server.shared import Node
@@ -129,6 +132,9 @@ class Certificates(Part):
         self._domains = make_domains(config)
         self._node = node
         self._cluster = cluster
+        self._accounts = AccountFiles(
+            Path(config.state_dir), lambda: cluster.credentials.keys if config.cluster.secret_keys else ()
+        )
         if uses_automatic_certificates(config):
             selector = cluster.selector
             permissions = Permissions(
@@ -140,18 +146,29 @@ class Certificates(Part):
                 owner_of=selector.owner,
             )
             self.issued = self._make(permissions, authorities)
+        elif cluster.has_secret:
+            site = make_peer_site(cluster.credentials, node.clock, answer_without_certificates)
+            cluster.accept(Purpose.CERTIFICATES, site)
         watch_certificates(node.metrics, self.issued)
+        node.metrics.gauges(
+            "pico_retired_keys_pending",
+            "What is left to do after 'pico keys retire': ACME accounts to change, accounts whose key is lost, and "
+            "certificates to replace or to revoke. Only nodes with automatic certificates have this metric.",
+            ["step"],
+            self._pending,
+        )
 
     def _make(self, permissions: Permissions, authorities: IAuthorities | None) -> AutomaticCertificates:
         node = self._node
         config = self._node.config
         credentials = self._cluster.credentials
         state = Path(config.state_dir)
-        secrets = credentials.keys if config.cluster.secret_keys else ()
-        accounts = AccountFiles(state, secrets[0] if secrets else b"")
 
         def others() -> Sequence[NodeId]:
             return [entry.peer.id for entry in node.table.entries if entry.status is Status.ACTIVE]
+
+        def processes() -> Sequence[NodeId]:
+            return [entry.peer.id for entry in node.table.entries if entry.udp_port and entry.serves]
 
         def listen_dns(find: FindChallenges) -> Sequence[IListeningPort]:
             address = parse_setting("acme.dns_bind_addr", config.acme.dns_bind_addr)
@@ -167,21 +184,56 @@ class Certificates(Part):
         trusts = self._cluster.has_secret
         staging = STAGING in directories(config.acme)
         peers = Peers(credentials, node.reactor, node.clock, endpoint_of, staging=staging) if trusts else None
+        authorities = authorities or make_authorities(node.reactor, node.clock, config.acme, self._accounts)
+        # Browsers do not trust staging certificates, so these must not be used once staging is turned off.
+        store = CertificateStore(state / ("test-certificates" if config.acme.staging else "certificates"), node.saver)
+        retired = RetiredCertificates(
+            fingerprints=dict.fromkeys(read_history(config.state_dir).certificates),
+            is_settled=self._is_settled,
+            remember=self._remember_retired,
+            nodes=lambda: [NodeId(each.node) for each in self._cluster.describe_keys().nodes[1:]],
+            authorities=authorities,
+            store=store,
+            peers=peers,
+            clock=node.clock,
+            time_of_day=node.time_of_day,
+        )
         issued = AutomaticCertificates(
-            authorities or make_authorities(node.reactor, node.clock, config.acme, accounts),
-            # Browsers do not trust staging certificates, so these must not be used once staging is turned off.
-            CertificateStore(state / ("test-certificates" if config.acme.staging else "certificates"), node.saver),
-            Challenges(node.id, others, peers, is_expected),
+            authorities,
+            store,
+            Challenges(node.id, others, peers, is_expected, processes),
             OrderLimits(config.acme.max_orders, permissions.owner),
             permitted=permissions,
             clock=node.clock,
             time_of_day=node.time_of_day,
             listen_dns=listen_dns if config.acme.challenge == "dns-01" else None,
-            retired=read_history(config.state_dir).certificates,
+            retired=retired,
         )
         if trusts:
             self._cluster.accept(Purpose.CERTIFICATES, make_peer_site(credentials, node.clock, issued.respond))
         return issued
+
+    def _is_settled(self) -> bool:
+        """Return whether all nodes have the same secrets, and no other process of this node has its ports."""
+        own, *others = self._cluster.describe_keys().nodes
+        is_serving = not any(entry.udp_port and entry.status is Status.ACTIVE for entry in self._node.table.entries)
+        return is_serving and all(each.secrets in ([], own.secrets) for each in others)
+
+    def _remember_retired(self, fingerprints: Sequence[str]) -> None:
+        history_file(self._node.config.state_dir).save(
+            lambda stored: (stored or KeyHistory()).with_certificates(fingerprints),
+            "after a restart, this node may keep serving a retired certificate",
+        )
+
+    def _pending(self) -> Samples:
+        if self.issued is None:
+            return []
+        steps = {"replacement": self.issued.unreplaced(), "revocation": len(self.issued.retired.unrevoked())}
+        with suppress(PicoError):
+            accounts = list(map(self._accounts.load_retired, directories(self._node.config.acme)))
+            steps["account"] = sum(bool(each.keys) for each in accounts)
+            steps["lost_account"] = sum(bool(each.lost) for each in accounts)
+        return [((step,), count) for step, count in steps.items()]
 
     def open(self) -> None:
         if self.issued is not None:

@@ -31,12 +31,13 @@ from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.events import record_membership
 from pico.node.fleet.history.presence import track_membership
 from pico.node.fleet.membership.dialed import DialedHosts
+from pico.node.fleet.membership.evidence import apply_tokens
 from pico.node.fleet.membership.joining import Destination, Joining
 from pico.node.fleet.membership.ledger import Ledger
 from pico.node.fleet.membership.names import CapitalizedTenants, inherit_marks
+from pico.node.fleet.membership.presented import PresentedTokens
 from pico.node.fleet.membership.records import AgentRecord
 from pico.node.fleet.membership.tokens import AgentTokens
-from pico.node.fleet.membership.unknown import UnknownAgents
 from pico.node.fleet.model import DatabaseHealth, PublicSettings, Reach
 from pico.node.fleet.releases.copies import ReleaseCopies, make_release_site
 from pico.node.fleet.releases.downloads import Downloads
@@ -83,6 +84,7 @@ class FleetPart(Part):
     """Lets agents join and renew their tokens, and delivers their instructions.
 
     :ivar ledger: the way to the database.
+    :ivar presented: compares the tokens of agents with the records.
     :ivar releases: the releases that agents download.
     :ivar copies: exchanges them with other nodes.
     :ivar agent_routes: responds to the requests of agents on the upstream port.
@@ -115,6 +117,7 @@ class FleetPart(Part):
             state_dir=config.state_dir,
             triggers=[forget_removed, track_membership, record_membership, inherit_marks],
             chores=[
+                apply_tokens,
                 close_expired,
                 advance_all,
                 self.capitalized.refresh,
@@ -126,14 +129,15 @@ class FleetPart(Part):
             time_of_day=node.time_of_day,
         )
         self._announcer = Announcer(ledger, node.clock)
-        self._unknown = UnknownAgents(ledger, node.removals, node.deadlines)
-        tokens.presented.subscribe(self._unknown.token_presented)
+        self.presented = PresentedTokens(ledger, node.removals, node.deadlines)
+        tokens.presented.subscribe(self.presented.add)
         self._joining = Joining(
             ledger,
             tokens,
             node.removals,
             destination=load_destination(config),
             check_in=self._check_in,
+            presented=self.presented.waiting,
             is_ready=lambda: cluster.joined,
             clock=node.clock,
             metrics=node.metrics,
@@ -168,7 +172,7 @@ class FleetPart(Part):
         node.metrics.gauge(
             "pico_fleet_unknown_agents",
             "Agents that have a token but no record, because a restored backup lacks them.",
-            lambda: self._unknown.count,
+            lambda: self.presented.unknown,
         )
         node.metrics.gauges(
             "pico_fleet_stranded_agents",
@@ -300,7 +304,7 @@ class FleetPart(Part):
 
     async def start(self) -> None:
         self.ledger.start()
-        self._unknown.start()
+        self.presented.start()
         if self._config.database.url and not self._node.view.has_active_others:
             # No other node has told this one which agents were removed while it was down.
             end = self._node.clock.seconds() + FIRST_CHECK_TIMEOUT
@@ -333,7 +337,7 @@ class FleetPart(Part):
         self.copies.stop()
         self.releases.close()
         self._announcer.stop()
-        self._unknown.stop()
+        self.presented.stop()
         self.ledger.stop()
 
 

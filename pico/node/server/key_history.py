@@ -11,7 +11,7 @@ without a secret, and only that note lets the keys be kept.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
@@ -33,6 +33,9 @@ FLEET_KEY: Final = "fleet/token.key"
 VISITORS_KEY: Final = "access/key"
 SSH_HOST_KEY: Final = "ssh-host-key"
 
+#: The maximum number of certificates that are remembered from earlier retirements.
+_MAX_CERTIFICATES: Final = 20_000
+
 
 class KeyHistory(msgspec.Struct, frozen=True, omit_defaults=True):
     """The content of the file. Times are in seconds since the epoch, and 0 stands for never.
@@ -40,7 +43,9 @@ class KeyHistory(msgspec.Struct, frozen=True, omit_defaults=True):
     :ivar standalone: the hash of the key for tokens, if the node last ran without a cluster secret.
     :ivar rotated: when the node began to sign with its current secret in place of an earlier key.
     :ivar retired: when ``pico keys retire`` last ended the former keys.
-    :ivar certificates: the fingerprints of the automatic certificates that the node had then, and has to replace.
+    :ivar certificates: the fingerprints of the automatic certificates whose keys are retired, the most recent last.
+    :ivar secrets: the fingerprints of the secrets that have been replaced, and must not come back.
+    :ivar ended: the tokens from before this time were signed with a retired key.
     """
 
     standalone: str = ""
@@ -48,6 +53,13 @@ class KeyHistory(msgspec.Struct, frozen=True, omit_defaults=True):
     rotated: float = 0.0
     retired: float = 0.0
     certificates: tuple[str, ...] = ()
+    secrets: tuple[str, ...] = ()
+    ended: int = 0
+
+    def with_certificates(self, fingerprints: Sequence[str]) -> KeyHistory:
+        """Return the history with further retired certificates."""
+        earlier = self.certificates[-_MAX_CERTIFICATES:]
+        return replace(self, certificates=tuple(dict.fromkeys([*earlier, *fingerprints])))
 
 
 def history_file(state_dir: Path | str) -> StateFile[KeyHistory]:

@@ -7,6 +7,7 @@
 - :class:`~.fleet.FleetPart`: invitations, the agents that have joined with one, and their database.
 - :class:`~.proxy.ProxyPart`: the routing of requests to endpoints, and the middleware that requests must pass.
 - :class:`~.history.HistoryPart`: which agents are online, their events, and the usage of endpoints.
+- :class:`~.backups.Backups`: when the last backup was made, and whether it is outdated.
 - :class:`~.fleet_api.FleetAPI`: the routes with which operators, backends and staff manage the fleet.
 - :class:`~.logins.Logins`: the logins of visitors and staff, if an identity provider is configured.
 - :class:`~.raw_ports.RawPortsPart`: the ports for TCP, UDP and TLS passthrough clients.
@@ -45,6 +46,7 @@ from pico.node.fleet.membership.tokens import AgentTokens, WithJoinedAgents
 from pico.node.interfaces import IVerifier
 from pico.node.parent.messages import Briefing
 from pico.node.server.admin import AdminPart
+from pico.node.server.backups import Backups
 from pico.node.server.certificates import Certificates
 from pico.node.server.client_listeners import ClientListeners
 from pico.node.server.cluster import ClusterPart, StaticCluster
@@ -66,6 +68,7 @@ from pico.node.server.reload import Reloader
 from pico.node.server.service import DrainManager, NodeService
 from pico.node.server.shared import Node
 from pico.node.server.upstream import UpstreamPart
+from pico.node.server.used_tokens import UsedTokens
 from pico.node.server.verifiers import make_port_verifiers
 
 #: The ports that can use inherited sockets, by the names of their sections in the configuration.
@@ -216,11 +219,13 @@ def _assemble(
         joined_tenants=lambda: fleet.capitalized.names,
     )
     history = HistoryPart(node, fleet, certificates, upstream, proxy_part)
-    fleet_api = FleetAPI(node, verifiers, cluster, facts, fleet, history, proxy_part)
+    backups = Backups(node, cluster)
+    used_tokens = UsedTokens(node)
+    fleet_api = FleetAPI(node, verifiers, cluster, facts, fleet, history, proxy_part, backups, used_tokens)
     logins = Logins(node, verifiers, proxy_part, fleet_api)
     raw_ports: RawPortsPart = RawPortsPart(node, cluster, upstream, proxy_part)
     forgetters = [upstream.privacy.forget_tenant, upstream.guarded.forget_tenant, raw_ports.known.forget_tenant]
-    erasures = Erasures(node, fleet.ledger, history, forgetters)
+    erasures = Erasures(node, fleet.ledger, history, [*forgetters, lambda tenant: used_tokens.save()])
     ssh = Part()
     shared_ssh = None
     if ssh_keys is not None:
@@ -231,7 +236,7 @@ def _assemble(
     client_listeners: ClientListeners = ClientListeners(
         node, verifiers, cluster, certificates, upstream, proxy_part, raw_ports, ssh=shared_ssh
     )
-    drain_manager = DrainManager(node, [cluster, upstream, proxy_part, ssh], cluster.announce_drain)
+    drain_manager = DrainManager(node, [cluster, upstream, proxy_part, ssh, used_tokens], cluster.announce_drain)
     actions = drain_actions(node.view, drain_manager.drain, drain_manager.undrain)
     admin = AdminPart(
         node, verifiers, cluster, certificates, upstream, proxy_part, raw_ports, facts, fleet_api, history, actions
@@ -243,6 +248,8 @@ def _assemble(
         facts,
         fleet,
         history,
+        backups,
+        used_tokens,
         fleet_api,
         upstream,
         certificates,

@@ -56,7 +56,7 @@ def with_own_keys(config: ServerConfig, in_use: Sequence[str] = ()) -> tuple[Ser
         raise ConfigError("state_dir: missing; domain needs a directory for the key of agents' tokens")
     directory = Path(config.state_dir)
     file = StateFile(directory / TOKEN_KEY, _decode_key, lambda key: f"{key}\n".encode())
-    keys = _derived_keys(config)
+    keys = derived_token_keys(config)
     stored: str | None = None
     try:
         stored = file.read() if keys or in_use else file.load()
@@ -179,7 +179,7 @@ def read_refused_rights(key_file: Path) -> dict[str, str]:
         return {}
 
 
-def _derived_keys(config: ServerConfig) -> tuple[str, ...]:
+def derived_token_keys(config: ServerConfig) -> tuple[str, ...]:
     """Derive an HMAC key for agents' tokens from each cluster secret, so that tokens remain valid while a secret is
     rotated.
     """

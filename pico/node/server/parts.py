@@ -9,6 +9,7 @@ import attrs
 from pico.node.proxy.client_connections import ClientConnections
 from pico.node.proxy.streams import ConnectedClients
 from pico.node.server.admin import AdminPart
+from pico.node.server.backups import Backups
 from pico.node.server.certificates import Certificates
 from pico.node.server.client_listeners import ClientListeners
 from pico.node.server.cluster import ClusterPart
@@ -23,6 +24,7 @@ from pico.node.server.part import Part
 from pico.node.server.proxy import ProxyPart
 from pico.node.server.raw_ports import RawPortsPart
 from pico.node.server.upstream import UpstreamPart
+from pico.node.server.used_tokens import UsedTokens
 
 
 @attrs.frozen
@@ -38,6 +40,8 @@ class Parts:
     facts: SharedFacts
     fleet: FleetPart
     history: HistoryPart
+    backups: Backups
+    used_tokens: UsedTokens
     fleet_api: FleetAPI
     upstream: UpstreamPart
     certificates: Certificates

@@ -12,7 +12,6 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
 from pico.config.exposure import ANYONE, open_ports, with_addresses
-from pico.config.keys import keys_of
 from pico.config.server import FIXED, ServerConfig
 from pico.errors import NeedsRestart
 from pico.net.waiters import background
@@ -20,6 +19,7 @@ from pico.node.server.conflicts import auth_sections, check_domain, check_tokens
 from pico.node.server.key_history import with_former_keys
 from pico.node.server.own_keys import with_own_keys
 from pico.node.server.parts import Parts
+from pico.node.server.settings import changes
 from pico.node.server.shared import Node
 from pico.node.server.verifiers import PortVerifiers
 
@@ -42,15 +42,6 @@ class Reloaded:
 
     changed: Sequence[str]
     needs_restart: Sequence[str]
-
-
-def changes(old: ServerConfig, new: ServerConfig) -> Sequence[str]:
-    """Return the names of the settings that differ."""
-    keys = keys_of(ServerConfig)
-    lists = [leaf for path, leaf in keys.lists.items() if path == leaf.path]
-    # Those that name the file of a secret have no value of their own.
-    leaves = [leaf for leaf in (*keys.leaves, *lists) if not leaf.secret]
-    return [leaf.dotted for leaf in leaves if leaf.value_in(old) != leaf.value_in(new)]
 
 
 def fixed_changes(old: ServerConfig, new: ServerConfig) -> Sequence[str]:

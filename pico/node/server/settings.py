@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from pico.base.names import DEFAULT_TENANT, TenantId
 from pico.config.addresses import parse_public_url
-from pico.config.exposure import login_host
+from pico.config.exposure import login_host, with_addresses
+from pico.config.keys import keys_of
 from pico.config.server import ServerConfig, tenant_limits
 from pico.node.proxy.domains import Domains
 from pico.node.upstream.advertised import AdvertisedPorts
@@ -46,3 +47,17 @@ def make_domains(config: ServerConfig) -> Domains:
     tenants = [(f"tenants[{n}].domains", TenantId(each.id), each.domains) for n, each in enumerate(config.tenants)]
     sections = [("proxy.domains", DEFAULT_TENANT, config.proxy.domains), *tenants]
     return Domains(sections, login_host(config), config.own_domains[1:])
+
+
+def changes(old: ServerConfig, new: ServerConfig) -> Sequence[str]:
+    """Return the names of the settings that differ."""
+    keys = keys_of(ServerConfig)
+    lists = [leaf for path, leaf in keys.lists.items() if path == leaf.path]
+    # Those that name the file of a secret have no value of their own.
+    leaves = [leaf for leaf in (*keys.leaves, *lists) if not leaf.secret]
+    return [leaf.dotted for leaf in leaves if leaf.value_in(old) != leaf.value_in(new)]
+
+
+def settings_in_use(config: ServerConfig) -> Sequence[str]:
+    """Return the names of the settings that do not have their default."""
+    return changes(ServerConfig(), with_addresses(config))

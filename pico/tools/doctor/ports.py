@@ -31,7 +31,7 @@ from pico.errors import PicoError
 from pico.net.addresses import advertised
 from pico.net.certificate_files import explain_gap
 from pico.net.tls_endpoint import hosts_of
-from pico.node.acme.account import AccountFiles
+from pico.node.acme.account_files import AccountFiles
 from pico.node.acme.authority import directories
 from pico.node.acme.messages import delegation_record
 from pico.tools.doctor.finding import Finding, Level, fail, ok, reason_of, warn
@@ -445,7 +445,7 @@ def _check_delegation(_: ServerConfig, domain: str, look_up: LookUp) -> Finding:
 
 
 def _check_permission(config: ServerConfig, domain: str, look_up: LookUp) -> Finding:
-    files = AccountFiles(Path(config.state_dir), b"")
+    files = AccountFiles(Path(config.state_dir))
     records = [record for url in directories(config.acme) for record in files.load(url).records(domain)]
     if not records:
         return warn(_SUBJECT, "there is no account yet", "start the node, and run pico doctor again")

@@ -22,7 +22,7 @@ from pico.base.state_files import RETRY_INTERVAL, Saver, write_private
 from pico.config.cluster import Cluster
 from pico.config.server import ServerConfig
 from pico.errors import PicoError
-from pico.node.acme.account import AccountFiles
+from pico.node.acme.account_files import AccountFiles
 from pico.node.acme.store import CertificateStore
 from pico.node.cluster.fact_files import make_fact_files
 from pico.node.cluster.neighbours import Neighbours
@@ -183,7 +183,7 @@ def token_key(directory):
 
 
 def account_key(directory):
-    files = AccountFiles(directory, b"")
+    files = AccountFiles(directory)
     account = files.load("https://ca.example.com")
     files.save("https://ca.example.com", account)
     return account.key

@@ -23,7 +23,7 @@ class HelpTests(SynchronousTestCase):
                 flag = "--help-all" if isinstance(command, SettingsCommand) else "--help"
                 for line in invoke(*path, flag, width=width).stdout.splitlines():
                     # What is meant to be pasted is not wrapped.
-                    if len(line) > width and not line.startswith(("    pico ", "    sudo pico ", "    bash ")):
+                    if len(line) > width and not line.startswith(("    pico ", "    sudo pico ", "    age ")):
                         self.assertLess(len(line.split()), 4, (path, line))
 
     def test_help_all_is_accepted_where_no_flag_is_hidden(self) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gzip
 import hashlib
 import io
 import json
@@ -11,13 +12,16 @@ import tarfile
 from contextlib import closing
 from pathlib import Path
 
+import attrs
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.cli.nodes.local import load_node
 from pico.config.fleet import DatabaseAddress
 from pico.errors import ConfigError, PicoError
 from pico.maintenance.backup import Archiver
-from pico.maintenance.restore import Records, Restore
+from pico.maintenance.database_url import DatabaseChoice
+from pico.maintenance.new_machine import successor_of
+from pico.maintenance.restore import Records, Restore, RestoreOptions
 from pico.node.fleet.database.backup import summarize
 from pico.runtime.sources import check_server
 
@@ -67,9 +71,11 @@ class BackupTests(SynchronousTestCase):
         self.archiver.write_backup(output)
         return output.getvalue()
 
-    def restore(self, data, load=None):
-        restoring = Restore(io.BytesIO(data), self.new / "etc", self.new / "state")
-        restoring.unpack(load or (lambda: self.load(self.new).config), Records.REFUSE)
+    def restore(self, data, load=None, **options):
+        restoring = Restore(
+            io.BytesIO(data), self.new / "etc", self.new / "state", load or (lambda: self.load(self.new))
+        )
+        restoring.unpack(RestoreOptions(**options), self.fail)
         return restoring
 
     def files(self):
@@ -141,11 +147,72 @@ class BackupTests(SynchronousTestCase):
         archiver.write_invitation(io.BytesIO(), [])
         self.assertEqual([each.split()[0] for each in archiver.warnings], ["proxy.bind_addr"])
 
-    def test_sqlite_file_is_restored_even_if_a_shared_database_would_be_kept(self):
+    def test_flags_that_would_have_no_effect_are_refused_and_leave_no_file(self):
         self.configure("  gossip: {bind_addr: '127.0.0.1:8003'}\n")
-        restoring = Restore(io.BytesIO(self.back_up()), self.new / "etc", self.new / "state")
-        restoring.unpack(lambda: self.load(self.new).config, Records.KEEP)
-        self.assertIn("state/fleet/fleet.db", self.files())
+        data = self.back_up()
+        for options in ({"records": Records.KEEP}, {"database": DatabaseChoice(password="new")}):
+            self.assertIn("--database", str(self.assertRaises(PicoError, self.restore, data, **options)))
+            self.assertEqual(self.files(), ["state/archive.lock"])
+        restoring = self.restore(data, records=Records.REPLACE)
+        self.assertTrue(restoring.is_done(RestoreOptions(Records.REPLACE)))
+        self.assertTrue(restoring.is_done(RestoreOptions()))
+        self.assertRaises(PicoError, restoring.is_done, RestoreOptions(Records.KEEP))
+
+    def test_variables_of_the_file_and_files_in_urls_are_part_of_the_archive(self):
+        self.write("elsewhere/key set.json", "{}")
+        endpoint = (self.old / "elsewhere/key set.json").as_uri()
+        self.configure(f"proxy: {{auth: {{audience: ${{WHO}}, jwks: {{endpoint: '{endpoint}'}}}}}}\n")
+        self.restore(self.back_up({"config.expand_env": "true"}, WHO="us"))
+        auth = self.load(self.new).config.proxy.auth
+        self.assertEqual(auth.audience, "us")
+        self.assertEqual(auth.jwks.endpoint, (self.new / "etc/key set.json").as_uri())
+        self.assertIn("etc/key set.json", self.files())
+
+    def test_archive_names_the_files_that_it_lacks(self):
+        self.configure("proxy: {auth: {jwks: {endpoint: 'file:///gone.json'}}, pages: {error: /gone.html}}\n")
+        self.assertEqual(self.restore(self.back_up()).manifest.missing, ["/gone.html", "/gone.json"])
+
+    def test_backup_fails_if_the_running_node_has_a_secret_that_the_command_does_not_know(self):
+        node = load_node({"state_dir": str(self.old / "state"), "domain": "example.com"}, {})
+        self.assertIn("cluster secret", Archiver(node).missing[0])
+        error = self.assertRaises(PicoError, Archiver, attrs.evolve(node, in_use=["domain", "cluster.secret_keys"]))
+        self.assertIn("the running node has cluster.secret_keys,", str(error))
+
+    def test_addresses_of_the_former_server_are_replaced_or_removed(self):
+        self.configure(
+            "  gossip: {advertise_addr: '198.51.100.1:8003'}\nlog: {path: /gone/pico.log}\n"
+            "admin: {bind_addr: '198.51.100.1:9002'}\nproxy: {advertise_addr: ':8443'}\n"
+            "upstream: {bind_addr: '127.0.0.1:9001', advertise_addr: '198.51.100.1:9001'}\n"
+        )
+        notes = self.restore(self.back_up()).notes
+        self.assertEqual(
+            [each.partition(",")[0] for each in notes],
+            [
+                "removed log.path",
+                "removed upstream.advertise_addr",
+                "set admin.bind_addr to 127.0.0.1:9002",
+                "removed cluster.gossip.advertise_addr",
+            ],
+        )
+        self.assertNotIn("198.51.100.1", (self.new / "etc/pico.yaml").read_text())
+        check_server(self.load(self.new).config)
+
+    def test_port_on_a_private_address_never_moves_to_a_public_one(self):
+        for former, own, expected in [
+            ("10.0.0.1", "10.0.0.2", "10.0.0.2"),
+            ("11.0.0.1", "11.0.0.2", "11.0.0.2"),
+            ("10.0.0.1", "11.0.0.2", "127.0.0.1"),
+            ("old.internal", "11.0.0.2", "127.0.0.1"),
+            ("11.0.0.1", "", "127.0.0.1"),
+        ]:
+            self.assertEqual(successor_of(former, own), expected)
+
+    def test_compressed_archive_is_read_unless_it_is_cut_off(self):
+        data = gzip.compress(self.back_up())
+        for length in (3, 10, len(data) // 2):
+            self.assertRaises(PicoError, self.restore, data[:length])
+        self.restore(data)
+        self.assertIn("etc/secret", self.files())
 
     def test_archive_that_is_cut_off_or_damaged_is_refused_before_anything_is_written(self):
         data = self.back_up()
@@ -189,5 +256,5 @@ class BackupTests(SynchronousTestCase):
         self.assertRaises(ZeroDivisionError, self.restore, data, lambda: 1 / 0)
         self.assertIn("interrupted", str(self.assertRaises(ConfigError, check_server, self.load(self.new).config)))
         self.assertRaises(PicoError, self.restore, archive_with())
-        self.assertTrue(self.restore(data).is_done)
+        self.assertTrue(self.restore(data).is_done(RestoreOptions()))
         check_server(self.load(self.new).config)

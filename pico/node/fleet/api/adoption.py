@@ -7,17 +7,27 @@ from pico.node.fleet.api.callers import APICaller, check_operator
 from pico.node.fleet.api.routes import APIRoute
 from pico.node.fleet.database.transaction import ALL_TENANTS, Transaction
 from pico.node.fleet.membership.ledger import Distrusted, Ledger
+from pico.node.fleet.membership.presented import PresentedTokens
 from pico.node.fleet.membership.records import find_agent
 from pico.node.fleet.membership.removals import Removals
 from pico.node.fleet.membership.unknown import Sighting, adopt, select_unknown
-from pico.node.fleet.model import NamedAgent, TenantFilter, UnknownAgent, UnknownAgentList, full_name, time_of
+from pico.node.fleet.model import (
+    Acceptance,
+    NamedAgent,
+    TenantFilter,
+    UnknownAgent,
+    UnknownAgentList,
+    full_name,
+    time_of,
+)
 from pico.node.fleet.remote.instructions import Stored, write_stored
 
 
 class Adoption:
     """Handles these routes. See :mod:`pico.node.fleet.membership.unknown`."""
 
-    def __init__(self, ledger: Ledger, removals: Removals) -> None:
+    def __init__(self, ledger: Ledger, removals: Removals, presented: PresentedTokens) -> None:
+        self._presented = presented
         self._ledger = ledger
         self._removals = removals
         self.routes = [
@@ -34,6 +44,7 @@ class Adoption:
             return [_describe(transaction, each) for each in visible]
 
         scope = caller.scope(wanted.tenant)
+        await self._presented.flush()
         return UnknownAgentList(await self._ledger.read(scope, select) if self._ledger.is_used else [])
 
     async def adopt_agent(self, caller: APICaller, named: NamedAgent) -> UnknownAgent:
@@ -58,13 +69,18 @@ class Adoption:
 
         agent = await self._ledger.record(mark)
         try:
-            await self._ledger.change(ALL_TENANTS, self.complete)
+            await self._ledger.change(ALL_TENANTS, self._complete)
         except Distrusted:
             return agent
         agent.state = "adopted"
         return agent
 
-    def complete(self, transaction: Transaction) -> list[str]:
+    async def accept_database(self) -> Acceptance:
+        """Accept a restored database, with all that the presented tokens and the operator's adoptions add to it."""
+        await self._presented.flush()
+        return await self._ledger.accept(self._complete)
+
+    def _complete(self, transaction: Transaction) -> list[str]:
         """Write the records of the agents that an operator has adopted, and return their names."""
         names = []
         for sighting in select_unknown(transaction, self._removals, "adopted = 1"):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from typing import Final
 
 from pico.errors import RemoteProtocolError
@@ -13,8 +13,7 @@ from pico.node.fleet.database.transaction import ALL_TENANTS, Transaction
 from pico.node.fleet.membership.invitations import select_invitations, withdraw_invitations
 from pico.node.fleet.membership.ledger import Ledger
 from pico.node.fleet.membership.records import select_agents
-from pico.node.fleet.model import Arguments, KeysInUse, Retirement, RetirementRequest, full_name
-from pico.node.interfaces import SeenToken
+from pico.node.fleet.model import Arguments, KeysInUse, Retirement, RetirementRequest
 
 #: The maximum length of each list in a response.
 _MAX_LISTED: Final = 1000
@@ -27,13 +26,12 @@ class KeyRoutes:
         self,
         ledger: Ledger,
         describe: Callable[[], KeysInUse],
-        tokens: Iterable[SeenToken],
-        time_of_day: Callable[[], float],
+        tokens_before: Callable[[float], list[str]],
     ) -> None:
+        """:param tokens_before: names the tokens in use that were issued before a time."""
         self._ledger = ledger
         self._describe = describe
-        self._tokens = tokens
-        self._time_of_day = time_of_day
+        self._tokens_before = tokens_before
         self.routes = [
             APIRoute("GET", "/fleet/keys", self.show_keys, KeysInUse),
             APIRoute("POST", "/fleet/keys/retire", self.retire_keys, Retirement, Arguments, RetirementRequest),
@@ -49,7 +47,7 @@ class KeyRoutes:
         """List what depends on the former keys, and withdraw the invitations whose secrets were derived from them."""
         check_operator(caller)
         rotated = wanted.rotated.timestamp()
-        result = Retirement(tokens=self._tokens_before(rotated))
+        result = Retirement(tokens=self._tokens_before(rotated)[:_MAX_LISTED])
 
         def retire(transaction: Transaction) -> None:
             now = transaction.now
@@ -70,12 +68,3 @@ class KeyRoutes:
         if self._ledger.keeps_records:
             await self._ledger.change(ALL_TENANTS, retire)
         return result
-
-    def _tokens_before(self, rotated: float) -> list[str]:
-        """Name the valid tokens that this node has accepted, and that were issued before a time."""
-        now = self._time_of_day()
-        valid = [each for each in self._tokens if each.expires is None or each.expires > now]
-        # The tokens of joined agents have no time of issue, and renew themselves.
-        earlier = [each for each in valid if each.issued is not None and each.issued < int(rotated)]
-        names = {full_name(each.tenant, each.subject or each.id or "(no subject)") for each in earlier}
-        return sorted(names)[:_MAX_LISTED]

@@ -38,6 +38,7 @@ from pico.node.fleet.model import (
     time_of,
 )
 from pico.node.fleet.releases.progress import UNPROVEN, UpdateState
+from pico.node.fleet.remote.instructions import read_report
 from pico.wire.check_in import REFUSED, Report
 
 #: The number of events that are shown with an agent.
@@ -236,6 +237,7 @@ def get_details(transaction: Transaction, caller: APICaller, agent_id: str) -> A
     tunnels = [_tunnel(each) for each in open_tunnels(transaction, agent_id) if each.endpoint]
     events = select_events(transaction, f"agent = ? ORDER BY number DESC LIMIT {_RECENT_EVENTS}", agent_id)
     listed = list_services(transaction, agent_id)
+    update = read_report(transaction, agent_id).update
     details = AgentDetails(
         **msgspec.structs.asdict(found[0]),
         tunnels=tunnels,
@@ -249,6 +251,7 @@ def get_details(transaction: Transaction, caller: APICaller, agent_id: str) -> A
             each.endpoint: host_of_key(EndpointKey(TenantId(found[0].tenant), each.endpoint)) for each in tunnels
         },
         replicas=marks_of(transaction, agent_id),
+        update_keys=list(update.keys) if update is not None else [],
     )
     hide_in_agent(transaction, caller, details)
     return details

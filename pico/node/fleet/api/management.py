@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
+from math import inf
 from typing import Final
 
 import msgspec
@@ -20,7 +21,14 @@ from pico.node.fleet.database.runner import TIMEOUT
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.membership.invitations import InvitationRecord, check_pattern, withdraw_name
 from pico.node.fleet.membership.ledger import Ledger
-from pico.node.fleet.membership.records import AgentRecord, find_agent, remove_agent, stored_as, update_agent
+from pico.node.fleet.membership.records import (
+    AgentRecord,
+    find_agent,
+    remove_agent,
+    select_agents,
+    stored_as,
+    update_agent,
+)
 from pico.node.fleet.membership.removals import Removals, fact_of
 from pico.node.fleet.membership.unknown import select_unknown
 from pico.node.fleet.model import (
@@ -29,11 +37,14 @@ from pico.node.fleet.model import (
     Agent,
     AgentChange,
     Arguments,
+    BackupStatus,
     DatabaseHealth,
     DatabaseStatus,
     NamedAgent,
     Removal,
+    RemovalRequest,
     Unconfirmed,
+    full_name,
 )
 
 #: Seconds for which a removal waits for the database, before the nodes enforce it on their own.
@@ -49,15 +60,17 @@ class Management:
         removals: Removals,
         order: Callable[[FactKey, Period], Awaitable[Mapping[str, str]]],
         adoption: Adoption,
+        last_backup: Callable[[], BackupStatus],
     ) -> None:
         """:param order: spreads a fact, and returns why each node has not stored it."""
         self._ledger = ledger
         self._removals = removals
         self._order = order
         self._adoption = adoption
+        self._last_backup = last_backup
         self.routes = [
             APIRoute("PATCH", "/fleet/agents/{name}", self.change_agent, Agent, NamedAgent, AgentChange),
-            APIRoute("DELETE", "/fleet/agents/{name}", self.remove_agent, Removal, NamedAgent),
+            APIRoute("DELETE", "/fleet/agents/{name}", self.remove_agent, Removal, RemovalRequest),
             APIRoute("GET", "/fleet/database", self.show_database, DatabaseStatus),
             APIRoute("POST", "/fleet/database/accept", self.accept_database, Acceptance),
         ]
@@ -97,7 +110,7 @@ class Management:
             await self._order(*fact_of(agent))
         return describe_agent(agent)
 
-    async def remove_agent(self, caller: APICaller, named: NamedAgent) -> Removal:
+    async def remove_agent(self, caller: APICaller, named: RemovalRequest) -> Removal:
         """Remove an agent for good, close its tunnels on all nodes, and withdraw the invitations for its name.
 
         Without the database, an agent cannot be checked against a token's bounds, so only an unbounded token works.
@@ -106,6 +119,8 @@ class Management:
         is_unbounded = caller.covers(tenant, ["*"], ports=True)
         self._check_fleet(shared=False)
         key, period = self._removals.plan(tenant, named.name)
+        if named.from_backup:
+            return await self._remove_again(caller, key, period.expires)
 
         def remove(transaction: Transaction) -> tuple[AgentRecord | None, list[InvitationRecord]]:
             transaction.author = caller.subject
@@ -141,17 +156,32 @@ class Management:
         elif withdrawn:
             return Removal(tenant, named.name, "", [], [], [each.id for each in withdrawn])
         problems = await self._order(key, period.merge(fact_of(agent)[1]) if agent is not None else period)
-        if agent is None and all(problems.values()):
-            detail = "neither the database nor a node could store it, so it ends when the nodes restart; try again"
-            raise Unavailable("removal not stored", detail)
-        return Removal(
-            tenant,
-            named.name,
-            agent.id if agent is not None else None,
-            [node for node, problem in problems.items() if not problem],
-            [Unconfirmed(node, problem) for node, problem in problems.items() if problem],
-            [each.id for each in withdrawn],
-        )
+        if agent is None:
+            _check_stored(problems)
+        return _describe_removal(key, agent.id if agent is not None else None, problems, withdrawn)
+
+    async def _remove_again(self, caller: APICaller, key: FactKey, expires: int) -> Removal:
+        """Remove the machine that a restored backup has for a name. Each later machine has a higher generation."""
+        tenant = key.tenant or ""
+
+        def find(transaction: Transaction) -> AgentRecord:
+            ((accepted,),) = transaction.execute("SELECT coalesce(max(accepted), 0) FROM restores")
+            end = inf if self._ledger.mark.lost_changes(transaction) else accepted
+            condition = "tenant = ? AND name = ? AND joined < ? ORDER BY joined DESC, generation DESC LIMIT 1"
+            for agent in select_agents(transaction, condition, tenant, key.name, end):
+                caller.check(tenant, agent.endpoints, agent.ports)
+                return agent
+            detail = f"no restored backup has an agent {full_name(tenant, key.name)}; remove it without --from-backup"
+            raise RemoteProtocolError(404, "no such agent", detail)
+
+        agent = await self._ledger.read(tenant, find)
+        generation = agent.generation if agent.removed is not None else agent.generation + 1
+        problems = await self._order(key, Period(generation, expires))
+        try:
+            await self._ledger.change(tenant, lambda transaction: None)  # This records the fact.
+        except Unavailable:
+            _check_stored(problems)
+        return _describe_removal(key, agent.id, problems, [])
 
     def _check_fleet(self, *, shared: bool = True) -> None:
         if shared or not self._ledger.mark.changes:
@@ -160,8 +190,10 @@ class Management:
             raise RemoteProtocolError(404, "no such agent", "no agent has joined yet; see 'pico fleet invite'")
 
     async def show_database(self, caller: APICaller, _: Arguments) -> DatabaseStatus:
-        """Show whether this node can use the database."""
-        return DatabaseStatus(self._ledger.health, self._ledger.problem if caller.has_all_tenants else "")
+        """Show whether this node can use the database, and when the last backup was made."""
+        if not caller.has_all_tenants:
+            return DatabaseStatus(self._ledger.health, "")
+        return DatabaseStatus(self._ledger.health, self._ledger.problem, self._last_backup())
 
     async def accept_database(self, caller: APICaller, _: Arguments) -> Acceptance:
         """Let agents join and renew again after a backup was restored. This withdraws all open invitations, and
@@ -170,4 +202,24 @@ class Management:
         check_operator(caller)
         if not (self._ledger.mark.changes or self._ledger.health is DatabaseHealth.RESTORED):
             raise RemoteProtocolError(409, "nothing to accept", "the nodes remember no changes of the fleet")
-        return Acceptance(*await self._ledger.accept(self._adoption.complete))
+        return await self._adoption.accept_database()
+
+
+def _check_stored(problems: Mapping[str, str]) -> None:
+    """Refuse a removal that the database lacks, unless a node has stored it."""
+    if all(problems.values()):
+        detail = "neither the database nor a node could store it, so it ends when the nodes restart; try again"
+        raise Unavailable("removal not stored", detail)
+
+
+def _describe_removal(
+    key: FactKey, agent_id: str | None, problems: Mapping[str, str], withdrawn: list[InvitationRecord]
+) -> Removal:
+    return Removal(
+        key.tenant or "",
+        key.name,
+        agent_id,
+        [node for node, problem in problems.items() if not problem],
+        [Unconfirmed(node, problem) for node, problem in problems.items() if problem],
+        [each.id for each in withdrawn],
+    )

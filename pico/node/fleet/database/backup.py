@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Generator, Iterator
+from collections.abc import Callable, Generator, Iterator
 from contextlib import closing, contextmanager
+from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from pico.base.state_files import json_file
 from pico.config.fleet import DatabaseAddress
 from pico.errors import PicoError
 from pico.node.fleet.database.connection import Connection, make_connection
@@ -16,8 +18,10 @@ from pico.node.fleet.database.transaction import DatabaseMoved, DatabaseUnavaila
 
 _BATCH: Final = 1000
 
-#: The number of changes that a lost server is assumed to have made after its last backup, at most.
-_LOST_CHANGES: Final = 1_000_000
+#: The number of changes that a lost server is assumed to have made after its last backup, at most: in each second, or
+#: altogether if the clock is wrong.
+_CHANGES_PER_SECOND: Final = 100
+LOST_CHANGES: Final = 1_000_000
 
 
 class HasRecords(PicoError):
@@ -25,13 +29,16 @@ class HasRecords(PicoError):
 
 
 def copy_database(
-    source: DatabaseAddress, target: DatabaseAddress, *, replace: bool, backup_time: float = 0.0
+    source: DatabaseAddress,
+    target: DatabaseAddress,
+    *,
+    replace: bool,
+    finish: Callable[[Transaction], None] | None = None,
 ) -> dict[str, int]:
     """Copy one snapshot of a database in one transaction, including its ID, and return the rows of each table.
 
     :param replace: whether the target may have records, which are then deleted.
-    :param backup_time: when the source was saved, if no node remembers what has changed since. The target then counts
-        as restored until an operator accepts it.
+    :param finish: makes further changes in the target, within the same transaction.
     :raises PicoError: nothing has been copied.
     """
     files = [each.path for each in (source, target) if os.path.exists(each.path)]
@@ -47,21 +54,47 @@ def copy_database(
                 raise HasRecords(f"{target!r} has the records of a fleet; to overwrite them, add --replace")
             ((noted,),) = transaction.execute("SELECT coalesce(max(changes), 0) FROM restores")
             overwritten = max(transaction.changes, noted) if transaction.id == database_id else 0
+            # Loading another backup does not bring back the tokens that a rebuilt node still waits for.
+            kept = ["awaited_tokens"] if transaction.id == database_id else []
+            if "history" not in columns_of(version):
+                kept.append("history")  # It must always have its one row.
             for table in counts:
-                if table != "history" or table in columns_of(version):  # It must always have its one row.
+                if table not in kept:
                     connection.execute(f"DELETE FROM {table}")
             # Nodes that wait for the lock must find this row afterwards, so it is not deleted.
             connection.execute("UPDATE fleet SET id = ?, changes = ?, replaces = ?", [database_id, changes, replaces])
             with transaction.uncounted():
                 for table, rows in batches:
-                    transaction.insert(table, ", ".join(TABLES[table]), rows)
+                    transaction.insert(table, ", ".join(TABLES[table]), rows, "DO NOTHING" if table in kept else "")
                     counts[table] += len(rows)
                 if overwritten > changes:
                     transaction.insert("restores", "changes, accepted", [(overwritten, 0)], "DO NOTHING")
-                if backup_time:
-                    lost = max(changes, overwritten) + _LOST_CHANGES
-                    transaction.insert("restores", "changes, accepted", [(lost, -backup_time)], "DO NOTHING")
+                if finish is not None:
+                    finish(transaction)
     return counts
+
+
+def note_backup(transaction: Transaction, backup_time: float) -> None:
+    """Make a database count as restored until an operator accepts it, although no node remembers a later change.
+
+    The count of changes then continues from a number that grows with the time. So it exceeds the revisions in all
+    tokens, even if this backup has been restored and used before.
+    """
+    ((noted,),) = transaction.execute("SELECT coalesce(max(changes), 0) FROM restores")
+    ((changes,),) = transaction.execute("SELECT changes FROM fleet")
+    lost = int(transaction.now * _CHANGES_PER_SECOND)
+    if lost <= max(noted, changes):
+        lost = max(noted, changes) + LOST_CHANGES
+    transaction.insert("restores", "changes, accepted", [(lost, -backup_time)])
+
+
+def try_database(address: DatabaseAddress) -> None:
+    """Try everything that a node needs, and leave the database unchanged.
+
+    :raises PicoError: a node would fail.
+    """
+    with _connected(address) as connection:
+        connection.rehearse()
 
 
 def create_database(address: DatabaseAddress) -> None:
@@ -73,7 +106,7 @@ def create_database(address: DatabaseAddress) -> None:
 class Summary(NamedTuple):
     """What tells the copies of a database apart.
 
-    :ivar backup_time: see :func:`copy_database`; 0 once an operator has accepted the database.
+    :ivar backup_time: see :func:`note_backup`; 0 once an operator has accepted the database.
     :ivar moved_to: the new address of an SQLite file whose records have moved. The other fields are then empty.
     """
 
@@ -81,6 +114,11 @@ class Summary(NamedTuple):
     changes: int = 0
     backup_time: float = 0.0
     moved_to: str = ""
+    replaces: str = ""
+    agents: int = 0
+
+    def __str__(self) -> str:
+        return f"the records of a fleet with {self.agents:,} agent{'' if self.agents == 1 else 's'}"
 
 
 def summarize(address: DatabaseAddress) -> Summary:
@@ -92,7 +130,11 @@ def summarize(address: DatabaseAddress) -> Summary:
         try:
             with connection.transaction(Mode.READ, migrate=False) as transaction:
                 has_table = "restores" in columns_of(transaction.version)
-                return Summary(transaction.id, transaction.changes, time_of_backup(transaction) if has_table else 0.0)
+                backup_time = time_of_backup(transaction) if has_table else 0.0
+                ((agents,),) = transaction.execute("SELECT count(*) FROM agents WHERE removed IS NULL")
+                return Summary(
+                    transaction.id, transaction.changes, backup_time, replaces=transaction.replaces, agents=agents
+                )
         except NoRecords:
             return Summary()
         except DatabaseMoved as moved:
@@ -114,12 +156,20 @@ def move_database(source: DatabaseAddress, target: DatabaseAddress, *, replace: 
     :raises PicoError: the nodes stay with the file.
     """
     present = summarize(target)
+    # The copy of an interrupted call may be overwritten. An ID and a count cannot tell that copy from the real database
+    # of which the source is a restored backup, so each copy is noted in a file that no backup contains.
+    attempts = json_file(Path(f"{source.path}-moving"), list[str])
+    is_earlier_attempt = f"{target!r} {present.id} {present.changes}" in (attempts.load() or ())
+
+    def note_attempt(_: Transaction) -> None:
+        attempts.update(lambda noted: [*(noted or ()), f"{target!r} {transaction.id} {transaction.changes}"])
+
     with _connected(source) as connection, connection.transaction(Mode.CHANGE, create=True) as transaction:
-        is_earlier_attempt = present.id == transaction.id and present.changes <= transaction.changes
-        counts = copy_database(source, target, replace=replace or is_earlier_attempt)
+        counts = copy_database(source, target, replace=replace or is_earlier_attempt, finish=note_attempt)
         connection.execute("ALTER TABLE fleet RENAME TO former_fleet")
         connection.execute("CREATE TABLE moved (url TEXT NOT NULL)")
         connection.execute("INSERT INTO moved VALUES (?)", [target.url])
+    attempts.path.unlink()
     return counts
 
 

@@ -130,6 +130,14 @@ _YEARS: Final = (
         invitation TEXT PRIMARY KEY, tenant TEXT NOT NULL, subject TEXT NOT NULL, subject_tenant TEXT NOT NULL)""",
 )
 
+_EVIDENCE: Final = (
+    # pico.node.fleet.membership.evidence describes the columns. An agent has at most one row.
+    """CREATE TABLE IF NOT EXISTS awaited_tokens (
+        agent TEXT PRIMARY KEY, tenant TEXT NOT NULL, presented BIGINT NOT NULL, asked DOUBLE PRECISION NOT NULL,
+        revision BIGINT NOT NULL, permissions TEXT NOT NULL)""",
+    "CREATE INDEX IF NOT EXISTS presented_tokens ON awaited_tokens (agent) WHERE presented = 1",
+)
+
 #: The statements of each migration. A database's version is the number of migrations that it has had.
 MIGRATIONS: Final[tuple[tuple[str, ...], ...]] = (
     _RECORDS,
@@ -140,6 +148,7 @@ MIGRATIONS: Final[tuple[tuple[str, ...], ...]] = (
     _ROLLOUTS,
     _NAMES,
     _YEARS,
+    _EVIDENCE,
 )
 
 
@@ -171,7 +180,7 @@ HISTORY_TABLES: Final = frozenset(
     {
         "history", "reporters", "visits", "presence", "events", "daily_usage",
         "receivers", "paused_receivers", "deliveries", "client_connections", "agent_reports", "endpoint_names",
-        "unknown_agents",
+        "unknown_agents", "awaited_tokens",
     }
 )  # fmt: skip
 

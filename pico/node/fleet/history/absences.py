@@ -60,12 +60,15 @@ class Times(NamedTuple):
     """The times against which visits are judged.
 
     :ivar resumed: the last time at which agents may have had no node to report them.
+    :ivar is_copy: whether the database is a restored backup that no one has accepted. Its agents may be connected to
+        the original, so no absence is reported.
     """
 
     now: float
     horizon: float
     resumed: float
     offline_after: float
+    is_copy: bool = False
 
     def deadline(self, seen: float) -> float:
         """Return when an agent that was last seen at this time counts as offline."""
@@ -99,6 +102,7 @@ class AgentState(msgspec.Struct, omit_defaults=True):
     :ivar failing: some of the endpoints that have an open tunnel, and whose service failed when it was last used.
     :ivar copied: since when several machines have been connected as the agent; ``None`` unless they are.
     :ivar copy_reported: whether an event has said so.
+    :ivar restored: whether the agent was online in a restored backup, and has not connected since.
     :ivar due: when the agent has to be judged again even if no visit changes; ``None`` for never.
     """
 
@@ -113,6 +117,7 @@ class AgentState(msgspec.Struct, omit_defaults=True):
     failing: list[str] = []
     copied: float | None = None
     copy_reported: bool = False
+    restored: bool = False
 
     def judge(self, visits: Iterable[ConnectedPeriod], times: Times) -> list[Change]:
         """Update the state. Afterwards, the visits that closed by ``seen`` are no longer needed."""
@@ -127,7 +132,7 @@ class AgentState(msgspec.Struct, omit_defaults=True):
                 if times.horizon < deadline:
                     self.due = deadline  # Another node may still report a visit in between.
                     return changes
-                changes += self._leave(deadline)
+                changes += self._leave(deadline, times)
             if not self.online:
                 changes += self._arrive(max(opened, self.seen))
             is_connected = is_connected or closed is None
@@ -135,10 +140,15 @@ class AgentState(msgspec.Struct, omit_defaults=True):
         if self.online and not is_connected:
             self.due = times.deadline(self.seen)
             if times.horizon >= self.due:
-                changes += self._leave(self.due)
+                changes += self._leave(self.due, times)
         if not self.online and self.since is not None:
-            changes += self._report_absence(times.now)
-            self.due = None if self.reported else self.absences.next_time
+            if times.is_copy and not self.reported:
+                self.due = times.now + COMEBACK + times.offline_after
+            elif self.restored and times.now < times.deadline(self.seen):
+                self.due = times.deadline(self.seen)
+            else:
+                changes += self._report_absence(times.now)
+                self.due = None if self.reported else self.absences.next_time
         return changes
 
     def needs(self, visit: ConnectedPeriod) -> bool:
@@ -182,10 +192,10 @@ class AgentState(msgspec.Struct, omit_defaults=True):
         self.copy_reported = True
         return [Change("agent.copied", self.copied)]
 
-    def _leave(self, time: float) -> list[Change]:
+    def _leave(self, time: float, times: Times) -> list[Change]:
         self.online = False
         self.since = self.seen
-        return self._report_absence(time)
+        return [] if times.is_copy else self._report_absence(time)
 
     def _report_absence(self, time: float) -> list[Change]:
         if self.reported or not self.absences.take(time):
@@ -198,4 +208,5 @@ class AgentState(msgspec.Struct, omit_defaults=True):
         self.online = True
         self.since = time
         self.reported = False
+        self.restored = False
         return changes

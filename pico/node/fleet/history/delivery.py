@@ -25,6 +25,7 @@ from pico import __version__
 from pico.errors import PicoError, RequestError
 from pico.net.waiters import background
 from pico.net.web_client import Document, WebClient
+from pico.node.fleet.database.backup import time_of_backup
 from pico.node.fleet.database.transaction import ALL_TENANTS, Transaction
 from pico.node.fleet.history.events import last_event, select_events
 from pico.node.fleet.history.messages import CheckedReceiver
@@ -207,6 +208,8 @@ def _claim(receiver: CheckedReceiver, age: float, transaction: Transaction) -> l
     if transaction.execute("SELECT 1 FROM paused_receivers WHERE id = ? AND resumes > ?", receiver.id, now):
         return []
     rows = transaction.execute(due, receiver.id, now)
+    if rows and time_of_backup(transaction):
+        return []  # Until it is accepted, this may be a copy on a spare machine.
     transaction.execute_many(
         "UPDATE deliveries SET due = ? WHERE receiver = ? AND event = ?",
         [(now + _CLAIM, receiver.id, number) for number, _ in rows],

@@ -17,9 +17,11 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 from twisted.internet.interfaces import IReactorTime
 
 from pico.errors import RequestError
+from pico.node.fleet.database.backup import time_of_backup
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.absences import AgentState, Change, ConnectedPeriod, Times
 from pico.node.fleet.history.events import agent_event, read_history, record_events
@@ -228,7 +230,7 @@ def _check_reporters(transaction: Transaction, report: _Report, offset: float) -
     if resumed != stored:
         transaction.execute("UPDATE history SET resumed = ?", resumed)
     awaited = [each for each in heartbeats if max(each, report.connected + offset) > now - MAX_HOLD]
-    return Times(now, min(awaited, default=now), resumed, report.offline_after)
+    return Times(now, min(awaited, default=now), resumed, report.offline_after, bool(time_of_backup(transaction)))
 
 
 class _StoredVisit(NamedTuple):
@@ -332,6 +334,22 @@ def track_membership(transaction: Transaction, agent: AgentRecord) -> None:
     row = (agent.id, 1, agent.tenant, agent.name, agent.host, agent.system, agent.version)
     columns = "agent, joined, tenant, name, host, system, version"
     transaction.insert("presence", columns, [row], "(agent) DO UPDATE SET due = 0")
+
+
+def forget_connections(transaction: Transaction, backup_time: float) -> None:
+    """Make all agents of a restored backup offline, without any event. Nodes that still run report theirs again."""
+    transaction.execute("DELETE FROM reporters")
+    transaction.execute("DELETE FROM visits")
+    transaction.execute("DELETE FROM presence WHERE joined = 0")
+    transaction.execute("UPDATE history SET resumed = ?", transaction.now)
+    rows = []
+    for agent, text in transaction.execute("SELECT agent, state FROM presence WHERE online = 1"):
+        state = transaction.decode(text, AgentState, f"the presence of the agent {agent}")
+        state = replace(state, online=False, since=backup_time, seen=backup_time, failing=[], restored=True)
+        rows.append((backup_time, msgspec.json.encode(state).decode(), agent))
+    transaction.execute_many(
+        "UPDATE presence SET online = 0, machines = 0, due = 0, since = ?, state = ? WHERE agent = ?", rows
+    )
 
 
 def open_tunnels(transaction: Transaction, agent: str) -> list[TunnelDetails]:

@@ -8,7 +8,7 @@ that all addresses share fairly, and one transaction at a time answers a batch o
 from __future__ import annotations
 
 import hmac
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from itertools import islice
 from typing import Any, Final, NamedTuple, NoReturn
@@ -33,11 +33,12 @@ from pico.net.pages.site import PageRequest
 from pico.net.waiters import background
 from pico.node.fair_table import FairTable
 from pico.node.fleet.database.transaction import ALL_TENANTS, DatabaseUnavailable, Transaction
+from pico.node.fleet.membership.evidence import TOKEN_GRACE, before_renewal
 from pico.node.fleet.membership.invitations import Headcount, join
 from pico.node.fleet.membership.ledger import Ledger
 from pico.node.fleet.membership.records import RETENTION, AgentRecord, find_by_key, update_agent
 from pico.node.fleet.membership.removals import Removals
-from pico.node.fleet.membership.tokens import AgentTokens
+from pico.node.fleet.membership.tokens import AgentClaims, AgentTokens
 from pico.node.fleet.membership.unknown import select_unknown
 from pico.node.tokens.audit import log_joining, log_refusal
 from pico.wire.check_in import Instructions, Report
@@ -77,9 +78,9 @@ _MAX_TEXT: Final = 100
 
 _NAMES: Final = {CHALLENGE_PATH: "challenge", JOIN_PATH: "join", TOKEN_PATH: "token"}
 
-#: Seconds in which an agent without a record can present its token after a restore, before it is told to give up.
-UNKNOWN_KEY_GRACE: Final = 120.0
-
+_AWAITED: Final = (
+    "the fleet was restored from a backup; the agent gets a new token once it has connected with its old one"
+)
 _NOT_ADOPTED: Final = "the fleet was restored from a backup that lacks this agent; its operator has to adopt it"
 _SEE_LOG: Final = "the node's log says more; try again"
 _UNKNOWN: Final = "the fleet has no record of this agent, so it was removed or forgotten; it needs a new invitation"
@@ -126,15 +127,18 @@ class Joining:
         *,
         destination: Destination,
         check_in: CheckIn,
+        presented: Mapping[str, AgentClaims],
         is_ready: Callable[[], bool],
         clock: IReactorTime,
         metrics: Metrics,
     ) -> None:
         """:param check_in: runs within the transaction of each request.
+        :param presented: see :attr:`.PresentedTokens.waiting`.
         :param is_ready: returns whether this node has learned what the other nodes know.
         """
         self.destination = destination
         self._check_in = check_in
+        self._presented = presented
         self._is_ready = is_ready
         self._ledger = ledger
         self._tokens = tokens
@@ -244,7 +248,7 @@ class Joining:
     def _look_up(self, proofs: Sequence[Proof], transaction: Transaction) -> list[_Outcome]:
         return [transaction.attempt(partial(self._find, transaction, proof)) for proof in proofs]
 
-    def _find(self, transaction: Transaction, proof: Proof) -> _Found:
+    def _find(self, transaction: Transaction, proof: Proof) -> _Outcome:
         problems = len(transaction.problems)
         if proof.secret:
             agent, is_new = join(
@@ -255,6 +259,12 @@ class Joining:
             is_new = False
         if len(transaction.problems) > problems:
             raise Unavailable("database unavailable", _SEE_LOG)
+        if not is_new and agent.removed is None:
+            confirmed = before_renewal(transaction, agent, self._presented.get(agent.id))
+            if confirmed is None:
+                # Raising the error would undo the note of when the agent first asked.
+                return Unavailable("token not presented", _AWAITED)
+            agent = confirmed
         return _Found(agent, is_new, self._instructions(transaction, agent, proof, is_new))
 
     def _refuse_unknown(self, transaction: Transaction, key: str) -> NoReturn:
@@ -268,7 +278,7 @@ class Joining:
         if is_restored and not is_decided:
             first = self._first_asked.get(key, transaction.now)
             self._first_asked.put(key, first)
-            if transaction.now < first + UNKNOWN_KEY_GRACE:
+            if transaction.now < first + TOKEN_GRACE:
                 raise Unavailable("agent not adopted", _NOT_ADOPTED)
         raise RemoteProtocolError(410, UNKNOWN_AGENT, _UNKNOWN)
 

@@ -16,7 +16,7 @@ import os
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from math import inf
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, TypeVar
 
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.logger import Logger
@@ -27,7 +27,7 @@ from pico.config.text import format_duration
 from pico.errors import RemoteProtocolError, RequestError, Unavailable
 from pico.net.deadlines import Deadlines
 from pico.net.waiters import background
-from pico.node.fleet.database.backup import time_of_backup
+from pico.node.fleet.database.backup import LOST_CHANGES, time_of_backup
 from pico.node.fleet.database.connection import make_connection
 from pico.node.fleet.database.runner import TIMEOUT, Database
 from pico.node.fleet.database.transaction import (
@@ -39,6 +39,7 @@ from pico.node.fleet.database.transaction import (
     TenantScope,
     Transaction,
 )
+from pico.node.fleet.membership.evidence import apply_tokens, awaited_agents
 from pico.node.fleet.membership.failures import Failures
 from pico.node.fleet.membership.invitations import withdraw_invitations
 from pico.node.fleet.membership.mark import ACCEPT, NOTHING, Mark, MarkFile
@@ -50,7 +51,8 @@ from pico.node.fleet.membership.removals import (
     record_facts,
     record_restore,
 )
-from pico.node.fleet.model import DatabaseHealth
+from pico.node.fleet.membership.unknown import select_unknown
+from pico.node.fleet.model import Acceptance, DatabaseHealth, full_name
 
 _log: Final = Logger(namespace="fleet")
 
@@ -80,16 +82,6 @@ class Distrusted(DatabaseProblem):
 
     def __init__(self, detail: str) -> None:
         super().__init__("database restored", detail)
-
-
-class AcceptedRestore(NamedTuple):
-    """What accepting a restored database has done."""
-
-    lost_changes: int
-    withdrawn_invitations: int
-    removed_agents: list[str]
-    restricted_agents: list[str]
-    adopted_agents: list[str]
 
 
 class Ledger:
@@ -229,14 +221,14 @@ class Ledger:
         self._removals.recorded(facts)
         return result
 
-    async def accept(self, complete: Callable[[Transaction], list[str]]) -> AcceptedRestore:
+    async def accept(self, complete: Callable[[Transaction], list[str]]) -> Acceptance:
         """Trust the database as it is. Open invitations are withdrawn, known removals and restrictions are applied
         again, and all agents have to get a new token.
 
         :param complete: adds the agents that the operator has adopted, and returns their names.
         """
 
-        def accept(transaction: Transaction, known: Mark) -> AcceptedRestore:
+        def accept(transaction: Transaction, known: Mark) -> Acceptance:
             lost = known.lost_changes(transaction)
             if not lost:
                 detail = "the database has all changes that the nodes remember"
@@ -250,7 +242,17 @@ class Ledger:
             withdrawn = withdraw_invitations(transaction, "1 = 1")
             adopted = complete(transaction)
             removed, restricted = record_facts(transaction, facts, self._time_of_day(), self.run_triggers)
-            return AcceptedRestore(lost, len(withdrawn), removed, restricted, adopted)
+            restricted += apply_tokens(transaction)
+            unknown = [each.claims for each in select_unknown(transaction, self._removals, "1 = 1")]
+            return Acceptance(
+                lost_changes=lost if lost < LOST_CHANGES else 0,
+                withdrawn_invitations=len(withdrawn),
+                removed_agents=removed,
+                restricted_agents=restricted,
+                adopted_agents=adopted,
+                unknown_agents=[full_name(each.tenant, each.name) for each in unknown],
+                awaited_agents=awaited_agents(transaction),
+            )
 
         facts = self._removals.all()
         result = await self._change(_name_of(accept), accept, 3 * TIMEOUT, create=True)

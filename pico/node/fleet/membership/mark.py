@@ -17,7 +17,7 @@ from twisted.logger import Logger
 
 from pico.base.state_files import json_file
 from pico.config.text import format_time
-from pico.node.fleet.database.backup import time_of_backup
+from pico.node.fleet.database.backup import LOST_CHANGES, time_of_backup
 from pico.node.fleet.database.transaction import Transaction
 
 _log: Final = Logger(namespace="fleet")
@@ -71,8 +71,10 @@ class Mark(msgspec.Struct, frozen=True):
                 "the database is not the one that the nodes remember; correct database.url, copy the fleet's records "
                 f"into it with 'pico database copy', or run {ACCEPT}"
             )
+        # An earlier restore has made the count jump.
+        which = f"the last {lost}" if lost < LOST_CHANGES else "later"
         return (
-            f"the database lacks the last {lost} joins, removals or other changes, so a backup was restored; restore a "
+            f"the database lacks {which} joins, removals or other changes, so a backup was restored; restore a "
             f"newer backup, or check 'pico fleet list' and run {ACCEPT}"
         )
 

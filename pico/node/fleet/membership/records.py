@@ -185,6 +185,7 @@ def forget_old(transaction: Transaction) -> None:
     for table, key, owners in (
         ("agent_instructions", "agent", "agents"),
         ("agent_reports", "agent", "agents"),
+        ("awaited_tokens", "agent", "agents"),
         ("agent_updates", "agent", "agents"),
         ("invitation_services", "invitation", "invitations"),
         ("invitation_authors", "invitation", "invitations"),

@@ -24,6 +24,8 @@ from collections.abc import Callable, Mapping, Sequence
 from itertools import islice
 from typing import Final
 
+from msgspec.structs import replace
+
 from pico.base.names import MAX_NAME
 from pico.base.notifier import Notifier
 from pico.errors import RemoteProtocolError
@@ -201,11 +203,16 @@ def _closing_key(tenant: str, agent_id: str, endpoint: str) -> FactKey:
     return FactKey(FactKind.RESTRICTED_AGENT, tenant, f"closed:{agent_id}:{endpoint}")
 
 
+def describe_rights(*, ports: bool, private: bool) -> list[str]:
+    """Return the two words that precede the endpoints in an agent's permissions."""
+    return ["ports" if ports else "-", "-" if private else "public"]
+
+
 def _write_permissions(agent: AgentRecord) -> list[str]:
     """Return the names of the facts with an agent's permissions, such as ``ID ports public api db``. The endpoints are
     spread over as many names as they need.
     """
-    start = f"{agent.id} {'ports' if agent.ports else '-'} {'-' if agent.private else 'public'}"
+    start = " ".join([agent.id, *describe_rights(ports=agent.ports, private=agent.private)])
     names = [start]
     for endpoint in agent.endpoints:
         if len(f"{names[-1]} {endpoint}") > MAX_NAME:
@@ -283,7 +290,8 @@ def record_facts(
         agent.full_name
         for agent_id, revision in revisions.items()
         for agent in select_agents(transaction, "id = ? AND revision < ? AND removed IS NULL", agent_id, revision)
-        if _restrict(transaction, agent, revision, permissions.get((agent_id, revision), []))
+        if restrict(transaction, agent, revision, permissions.get((agent_id, revision), [])).permissions
+        != agent.permissions
     ]
     return removed, restricted
 
@@ -302,18 +310,28 @@ def _remove(transaction: Transaction, key: FactKey, generation: int, now: float,
     return []
 
 
-def _restrict(transaction: Transaction, agent: AgentRecord, revision: int, permissions: Sequence[str]) -> bool:
-    """Apply a change that a restored record lacks, and return whether the agent has lost a permission."""
+def narrowed(agent: AgentRecord, permissions: Sequence[str]) -> AgentRecord:
+    """Return a record with only what some permissions allow too, which are words such as ``ports public api db``."""
     allowed = permissions[2:]
     endpoints = [each for each in agent.endpoints if each in Endpoints(allowed)]
     endpoints += [each for each in allowed if each in Endpoints(agent.endpoints) and each not in Endpoints(endpoints)]
-    changed = update_agent(
-        transaction,
+    return replace(
         agent,
-        revision=transaction.count_change(at_least=revision),
-        restricted=transaction.now,
         endpoints=endpoints,
         ports=agent.ports and "ports" in permissions[:1],
         key=stored_as(agent.key or "", private=agent.private or "public" not in permissions[1:2]),
     )
-    return changed.permissions != agent.permissions
+
+
+def restrict(transaction: Transaction, agent: AgentRecord, revision: int, permissions: Sequence[str]) -> AgentRecord:
+    """Apply a change that a restored record lacks, and return the new record."""
+    changed = narrowed(agent, permissions)
+    return update_agent(
+        transaction,
+        agent,
+        revision=transaction.count_change(at_least=revision),
+        restricted=transaction.now,
+        endpoints=changed.endpoints,
+        ports=changed.ports,
+        key=changed.key,
+    )

@@ -73,13 +73,18 @@ class AgentClaims(msgspec.Struct, frozen=True, omit_defaults=True):
     def subject(self) -> str:
         return self.sub
 
+    @property
+    def permissions(self) -> tuple[frozenset[str], bool, bool]:
+        """See :attr:`.AgentRecord.permissions`."""
+        return frozenset(self.endpoints), self.ports, self.private
+
 
 class AgentTokens:
     """The keys of the fleet's tokens, and what else decides whether a token is valid.
 
     :ivar listed: the subjects in the setting ``revoked_tokens``.
     :ivar presented: reports each genuine token of an agent that is neither removed nor revoked, even if the token has
-        expired or a restore has outdated it.
+        expired or is outdated.
     """
 
     def __init__(
@@ -198,8 +203,7 @@ class AgentTokens:
         if self._is_removed(claims):
             raise RemoteProtocolError(401, "agent removed", REMOVED, claims)
         self._check_revocation(claims, 401)
-        if claims.revision >= self._removals.last_restriction_of(claims.tenant, claims.sub):
-            self.presented.notify(claims)
+        self.presented.notify(claims)
         if claims.revision < self._removals.revision_of(claims.tenant, claims.sub):
             raise TokenOutdated(401, "invalid token", "the agent's record has changed; get a new token", claims)
         if claims.exp <= now:

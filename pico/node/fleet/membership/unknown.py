@@ -11,20 +11,14 @@ adopted, or has not been seen for :data:`.records.RETENTION`. A removal is a fac
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import partial
-from itertools import islice
 from typing import Final, NamedTuple
 
 import msgspec
-from twisted.internet.defer import Deferred
-from twisted.logger import Logger
 
-from pico.errors import RequestError
-from pico.net.deadlines import Deadlines
-from pico.net.waiters import background
 from pico.node.fleet.database.transaction import Transaction
-from pico.node.fleet.membership.ledger import CHECK_INTERVAL, Ledger
+from pico.node.fleet.membership.evidence import MAX_REVISION
 from pico.node.fleet.membership.records import (
+    TOKEN_LIFETIME,
     AgentRecord,
     Trigger,
     find_agent,
@@ -37,18 +31,11 @@ from pico.node.fleet.membership.records import (
 from pico.node.fleet.membership.removals import Removals
 from pico.node.fleet.membership.tokens import AgentClaims
 
-_log: Final = Logger(namespace="fleet")
-
 #: Seconds for which an expired token still lists its agent. The record of a removed agent lasts longer than that.
 _MAX_AGE: Final = 60 * 86_400
 
-#: The maximum numbers of tokens that wait to be looked up, of tokens in one transaction, and of rows.
-_MAX_WAITING: Final = 50_000
-_BATCH: Final = 500
+#: The maximum number of rows.
 _MAX_ROWS: Final = 100_000
-
-#: Seconds between two transactions.
-_PAUSE: Final = 1.0
 
 _UPDATE: Final = """(id) DO UPDATE SET key = excluded.key, expires = excluded.expires, claims = excluded.claims,
     seen = excluded.seen WHERE excluded.expires >= unknown_agents.expires AND unknown_agents.adopted = 0"""
@@ -80,6 +67,7 @@ class Sighting(NamedTuple):
             joined=now,
             renewed=now,
             generation=claims.generation,
+            revision=min(claims.revision, MAX_REVISION),
         )
 
 
@@ -112,7 +100,7 @@ def adopt(transaction: Transaction, sighting: Sighting, trigger: Trigger) -> Age
     same_key = find_by_key(transaction, sighting.claims.key)
     if same_key is not None and same_key.removed is None:
         remove_agent(transaction, same_key, 0, trigger)
-    transaction.count_change()
+    transaction.count_change(at_least=agent.revision)
     if same_key is not None:
         update_agent(transaction, same_key, key=None)
     insert(transaction, "agents", agent)
@@ -121,82 +109,34 @@ def adopt(transaction: Transaction, sighting: Sighting, trigger: Trigger) -> Age
     return agent
 
 
-class UnknownAgents:
-    """Looks up the tokens that agents present, in batches, and records those that the database does not know.
+def note_unknown(transaction: Transaction, removals: Removals, tokens: Sequence[AgentClaims]) -> list[AgentRecord]:
+    """Add or renew the rows for some tokens whose agents have no record.
 
-    :ivar count: the number of unknown agents about which the operator has to decide, as of the last look.
+    :return: the agents whose tokens prove that they have replaced the agent on record with their name.
     """
+    # An agent may have been removed while its token has waited, and its whole tenant may have been erased. An ephemeral
+    # agent is forgotten on purpose, and joins again by itself.
+    listed = [
+        each
+        for each in tokens
+        if each.generation >= removals.generation_of(each.tenant, each.name)
+        and each.revision >= removals.last_restriction_of(each.tenant, each.sub)
+        and each.exp > transaction.now - _MAX_AGE
+        and not each.ephemeral
+    ]
+    if not listed or transaction.execute("SELECT count(*) AS total FROM unknown_agents")[0].total >= _MAX_ROWS:
+        return []
+    rows = [
+        (each.sub, each.tenant, each.name, each.key, each.exp, msgspec.json.encode(each).decode(), transaction.now, 0)
+        for each in listed
+    ]
+    transaction.insert("unknown_agents", "id, tenant, name, key, expires, claims, seen, adopted", rows, _UPDATE)
+    successors = [each for each in listed if _has_replaced_namesake(transaction, each)]
+    return [Sighting(each, transaction.now, adopted=False).as_record(transaction.now) for each in successors]
 
-    def __init__(self, ledger: Ledger, removals: Removals, deadlines: Deadlines) -> None:
-        self.count = 0
-        self._ledger = ledger
-        self._removals = removals
-        self._waiting: dict[str, AgentClaims] = {}
-        self._timer = deadlines.watch(self._look_up_due)
-        self._is_due = False
-        self._is_running = False
 
-    def start(self) -> None:
-        self._is_running = True
-        self._schedule(_PAUSE)
-
-    def stop(self) -> None:
-        self._is_running = False
-        self._timer.cancel()
-
-    def token_presented(self, claims: AgentClaims) -> None:
-        # An ephemeral agent is forgotten on purpose, and joins again by itself.
-        if not claims.ephemeral and len(self._waiting) < _MAX_WAITING:
-            self._waiting[claims.sub] = claims
-            self._schedule(_PAUSE)
-
-    def _schedule(self, delay: float) -> None:
-        if self._is_running and not self._is_due:
-            self._is_due = True
-            self._timer.set(delay)
-
-    def _look_up_due(self) -> None:
-        background(Deferred.fromCoroutine(self._look_up()), _log, "looking for unknown agents")
-
-    async def _look_up(self) -> None:
-        batch = dict(islice(self._waiting.items(), _BATCH))
-        delay = _PAUSE
-        try:
-            if self._ledger.keeps_records:
-                self.count = await self._ledger.record(partial(self._record, list(batch.values())))
-            for agent_id in batch:
-                del self._waiting[agent_id]
-        except RequestError:
-            delay = CHECK_INTERVAL  # The ledger reports the problem.
-        self._is_due = False
-        if self._waiting:
-            self._schedule(delay)
-        elif self.count:
-            self._schedule(CHECK_INTERVAL)  # An operator may decide at any node.
-
-    def _record(self, batch: Sequence[AgentClaims], transaction: Transaction) -> int:
-        """Add or renew the rows for some tokens, and return the number of undecided agents."""
-        # An agent may have been removed while its token has waited, and its whole tenant may have been erased.
-        members = [each for each in batch if each.generation >= self._removals.generation_of(each.tenant, each.name)]
-        recent = {claims.sub: claims for claims in members if claims.exp > transaction.now - _MAX_AGE}
-        if recent:
-            query = f"SELECT id FROM agents WHERE id IN ({', '.join('?' * len(recent))})"
-            for row in transaction.execute(query, *recent):
-                del recent[row.id]
-        ((total,),) = transaction.execute("SELECT count(*) FROM unknown_agents")
-        rows = [
-            (
-                each.sub,
-                each.tenant,
-                each.name,
-                each.key,
-                each.exp,
-                msgspec.json.encode(each).decode(),
-                transaction.now,
-                0,
-            )
-            for each in recent.values()
-        ]
-        if rows and total < _MAX_ROWS:
-            transaction.insert("unknown_agents", "id, tenant, name, key, expires, claims, seen, adopted", rows, _UPDATE)
-        return len(select_unknown(transaction, self._removals, "adopted = 0"))
+def _has_replaced_namesake(transaction: Transaction, claims: AgentClaims) -> bool:
+    namesake = find_agent(transaction, claims.tenant, claims.name)
+    # A machine that has joined since the restore may have a lower generation too, but it is younger than the token.
+    issued = claims.exp - TOKEN_LIFETIME
+    return namesake is not None and namesake.generation < claims.generation and int(namesake.joined) <= issued

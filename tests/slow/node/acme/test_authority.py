@@ -13,7 +13,7 @@ from twisted.web.server import Site
 from pico.config.server import ACME
 from pico.errors import ConfigError
 from pico.net.listening import listen_tcp
-from pico.node.acme.account import AccountFiles
+from pico.node.acme.account_files import AccountFiles
 from pico.node.acme.authority import Authorities, make_authorities
 from pico.node.acme.messages import CertificateFiles, Challenge, Fault, OrderFailed
 from pico.testing import MemoryNetwork
@@ -61,7 +61,7 @@ class AuthoritiesTests(SynchronousTestCase):
         directory = tuple(f"http://{name}/directory" for name in names)
         config = ACME(directory=directory, challenge=challenge, email=email, ca_file=ca_file)
         host = self.network.host("node")
-        return make_authorities(host, host, config, AccountFiles(self.state, secret))
+        return make_authorities(host, host, config, AccountFiles(self.state, lambda: [secret] if secret else []))
 
     def begin(self, replaces: bytes = b"", names: Sequence[str] = ("a.example",)) -> Deferred[CertificateFiles]:
         ordering = Deferred.fromCoroutine(self.authorities.order(names, self.responder, replaces))
@@ -221,7 +221,7 @@ class AuthoritiesTests(SynchronousTestCase):
             self.authorities = self.make("one", challenge="dns-persist-01")
             record = f'_validation-persist.a.example. TXT "{issuer}; accounturi={uri}; policy=wildcard"'
             self.assertRegex(str(self.failure()), record)
-            (shown,) = AccountFiles(self.state, b"").load("http://one/directory").records("a.example", [issuer])
+            (shown,) = AccountFiles(self.state).load("http://one/directory").records("a.example", [issuer])
             self.assertRegex(str(shown), record)
         self.assertEqual(self.first.count("new-account"), 1)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -35,11 +36,13 @@ from pico.node.acme.authority import STAGING
 from pico.node.acme.copies import INTERVAL, PAUSE
 from pico.node.acme.messages import CertificateFiles, Challenge, IResponder
 from pico.node.acme.peers import MAX_LISTED, ranked
+from pico.node.acme.service import UNUSED_AFTER
 from pico.node.acme.store import CertificateStore, Issued
+from pico.node.server.key_history import change_history
 from tests.log_events import keep_log_events
 from tests.unit.node.acme.memory_authority import BEGIN, MemoryAuthority
 from tests.unit.node.server.clusters import GossipCluster
-from tests.unit.node.server.network import GET, PROXY, Client, Service, request_bytes
+from tests.unit.node.server.network import ADMIN, GET, PROXY, Client, Service, request_bytes
 
 #: When the clock was 0, in seconds since the epoch. Clients look at the real time, so certificates are valid for long.
 START = 1_600_000_000.0
@@ -66,6 +69,9 @@ class Authorities:
         self.asks = asks
         self.orders: list[tuple[str, ...]] = []
         self.down = False
+        self.lifetime = LIFETIME
+        self.renewal = RENEWAL
+        self.revoked = []
 
     async def order(self, names: Sequence[str], responder: IResponder, replaces: bytes = b"") -> CertificateFiles:
         self.orders.append(tuple(names))
@@ -79,12 +85,20 @@ class Authorities:
             await self._check(challenge)
             responder.withdraw(challenge)
         begins = datetime.fromtimestamp(START + clock.seconds(), UTC)
-        expires = datetime.fromtimestamp(START + clock.seconds() + LIFETIME, UTC)
+        expires = datetime.fromtimestamp(START + clock.seconds() + self.lifetime, UTC)
         issued = self.issuer.issue_cert(*names, not_before=begins, not_after=expires)
         return CertificateFiles(issued.cert_chain_pems[0].bytes(), issued.private_key_pem.bytes())
 
     async def renew_at(self, chain: bytes) -> float:
-        return load_pem_x509_certificate(chain).not_valid_before_utc.timestamp() + RENEWAL
+        return load_pem_x509_certificate(chain).not_valid_before_utc.timestamp() + self.renewal
+
+    async def revoke(self, files):
+        if self.down:
+            raise PicoError("the authority is down")
+        self.revoked.append(files.chain)
+
+    async def end_retired_keys(self):
+        """This authority has no accounts."""
 
     async def _check(self, challenge: Challenge) -> None:
         endpoint = make_client_endpoint(self._net.host("authority"), self.asks, 80)
@@ -538,3 +552,84 @@ class OutageTests(CertificateTestCase):
         self.pass_time(hours=2)
         self.assertEqual(self.state(), [("2026-06-22", 0)] * 3)
         self.assertEqual(self.authority.count("finalize"), 2)
+
+
+class RetiredCertificateTests(CertificateTestCase):
+    def setUp(self):
+        super().setUp()
+        self.authorities = Authorities(self.net, asks="a")
+        self.authorities.renewal = LIFETIME / 2
+
+    def serve(self, *names):
+        self.start(*names)
+        self.agent = self.net.agent(Service(), "web", node="a")
+        self.net.advance(2)
+        for name in names:
+            self.get("web.example.com", name)
+        (self.old,) = self.held("a")
+
+    def held(self, node):
+        return list(CertificateStore(self.folder / node / "certificates", Saver(self.net.clock)).load())
+
+    def retire_at_a(self, seed=""):
+        self.stop("a")
+        change_history(self.folder / "a", lambda history: history.with_certificates([self.old.fingerprint]))
+        self.start("a", seed=seed)
+
+    def pending(self):
+        metrics = self.net.request(request_bytes("GET", "/metrics"), ADMIN, node="a").body.decode()
+        return re.findall(r'pico_retired_keys_pending{step="(\w+)"} [1-9]', metrics)
+
+    def test_shorter_certificate_replaces_it_on_all_nodes_even_on_one_that_was_stopped(self):
+        self.serve("a", "b", "c")
+        self.stop("c")
+        self.net.start("plain", "b")
+        self.authorities.lifetime = LIFETIME * 0.9
+        self.retire_at_a(seed="b")
+        self.net.advance(60)
+        self.assertEqual(set(self.authorities.revoked), {self.old.chain})
+        self.start("c", seed="a")
+        self.net.advance(70)
+        (new,) = {each for node in "abc" for each in self.held(node)}
+        self.assertLess(new.expires, self.old.expires)
+        self.assertEqual(len(self.authorities.orders), 2)
+        self.assertEqual(self.pending(), [])
+
+    def test_it_is_not_revoked_while_an_unreachable_node_may_serve_it(self):
+        self.serve("a", "b")
+        self.agent.stopService()
+        self.retire_at_a(seed="b")
+        self.net.cut(self.net.host("a"), self.net.host("b"))
+        self.net.agent(Service(), "web", node="a")
+        self.net.advance(45)
+        self.assertEqual(self.pending(), ["revocation"])
+        self.assertEqual(self.authorities.revoked, [])
+        self.net.heal(self.net.host("a"), self.net.host("b"))
+        self.net.advance(120)
+        self.assertEqual(self.held("b"), self.held("a"))
+        self.assertEqual(self.pending(), [])
+
+    def test_it_serves_until_the_authority_is_back(self):
+        self.serve("a")
+        self.authorities.down = True
+        self.retire_at_a()
+        self.net.advance(30)
+        self.assertEqual(self.pending(), ["replacement"])
+        self.assertEqual(self.held("a"), [self.old])
+        self.authorities.down = False
+        self.net.advance(400)
+        self.assertEqual(self.authorities.revoked, [self.old.chain])
+
+    def test_unused_certificate_is_only_revoked_even_across_a_restart(self):
+        self.serve("a")
+        self.agent.stopService()
+        self.authorities.down = True
+        self.retire_at_a()
+        self.assertEqual(self.held("a"), [self.old])
+        self.net.advance(UNUSED_AFTER + 20)
+        self.assertEqual(self.held("a"), [])
+        self.authorities.down = False
+        self.retire_at_a()
+        self.net.advance(10)
+        self.assertEqual(self.authorities.revoked, [self.old.chain])
+        self.assertEqual(list(self.folder.rglob("*.pem")), [])

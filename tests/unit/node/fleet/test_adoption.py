@@ -2,48 +2,12 @@
 
 from __future__ import annotations
 
-import shutil
-
-from pico.node.fleet.database.backup import copy_database
-from pico.node.fleet.membership.joining import UNKNOWN_KEY_GRACE
-from tests.unit.node.fleet.memory_fleet import DAY, Device, FleetTestCase, admin_token, json_of
-from tests.unit.node.tokens.signed_tokens import NOW
+from pico.node.fleet.membership.evidence import TOKEN_GRACE
+from tests.unit.node.fleet.memory_fleet import DAY, Device, admin_token, json_of
+from tests.unit.node.fleet.rebuilding import RebuildTestCase
 
 
-class AdoptionTests(FleetTestCase):
-    def setUp(self):
-        self.fleet = self.make_fleet()
-        self.early, self.early_token = self.fleet.member("early")
-        self.fleet.advance(6)
-        shutil.copytree(self.fleet.directory / "a", self.fleet.directory / "saved")
-        self.backup = self.fleet.back_up()
-
-    def rebuild(self):
-        """Lose the server with everything that it remembers, and restore the backup as ``pico restore`` does."""
-        self.fleet.machines["a"].crash()
-        shutil.rmtree(self.fleet.directory / "a")
-        shutil.copytree(self.fleet.directory / "saved", self.fleet.directory / "a")
-        copy_database(self.backup, self.fleet.database, replace=True, backup_time=NOW)
-        self.fleet.machines["a"].start()
-        self.fleet.advance(6)
-
-    def present(self, token):
-        status = self.fleet.tunnel(token).status
-        self.fleet.advance(2)
-        return status
-
-    def unknown(self, **how):
-        listed = json_of(self.fleet.api("GET", "/fleet/unknown", **how))["agents"]
-        return {each["name"]: each["state"] for each in listed}
-
-    def adopt(self, name, tenant="", **how):
-        return self.fleet.api("POST", f"/fleet/unknown/{name}/adopt?tenant={tenant}", **how)
-
-    def accept(self):
-        response = self.fleet.api("POST", "/fleet/database/accept")
-        self.assertEqual(response.status, 200, response.body)
-        return json_of(response)
-
+class AdoptionTests(RebuildTestCase):
     def test_agent_that_is_adopted_before_the_database_is_accepted_keeps_its_id_and_permissions(self):
         device, token = self.fleet.member("late", tenant="acme", endpoints=["e"], private=True)
         before = json_of(self.fleet.api("GET", "/fleet/agents/late?tenant=acme"))
@@ -97,7 +61,7 @@ class AdoptionTests(FleetTestCase):
         self.rebuild()
         self.accept()
         self.assertEqual(self.fleet.renew(stranger).status, 503)
-        self.fleet.skip(UNKNOWN_KEY_GRACE)
+        self.fleet.skip(TOKEN_GRACE)
         self.assertEqual(self.fleet.renew(stranger).status, 410)
 
     def test_adopting_a_replacement_removes_the_machine_that_it_has_replaced(self):

@@ -14,7 +14,7 @@ from pico.config.proxy import Proxy
 from pico.config.sections import TLS
 from pico.config.server import ACME, ServerConfig
 from pico.config.tenants import Tenant
-from pico.node.acme.account import AccountFiles, SavedAccount
+from pico.node.acme.account_files import AccountFiles, SavedAccount
 from pico.tools.doctor.finding import Finding, Level
 from pico.tools.doctor.ports import (
     CertificateFile,
@@ -115,7 +115,7 @@ class DNSRecordTests(SynchronousTestCase):
         (finding,) = self.check("dns-persist-01")
         self.assertEqual((finding.level, finding.text), (Level.WARN, "there is no account yet"))
         account = SavedAccount("key", "https://ca.example/1", ("one.example", "two.example"))
-        AccountFiles(Path(self.state), b"").save(DIRECTORY, account)
+        AccountFiles(Path(self.state)).save(DIRECTORY, account)
         value = "one.example; accounturi=https://ca.example/1; policy=wildcard"
         (finding,) = self.check("dns-persist-01")
         self.assertEqual(finding.advice, f'create the DNS record _validation-persist.example.com. TXT "{value}"')
