@@ -31,7 +31,7 @@ def install_timer(units: Mapping[str, str], manager: Manager) -> str:
     try:
         manager.run("start", BACKUP_SERVICE)
     except PicoError as error:
-        reason = _output_since(began, manager) or str(error)
+        reason = _output_since(began, manager).removeprefix("pico: ") or str(error)
         manager.run("reset-failed", BACKUP_SERVICE)
         if former:
             _write(former, manager)

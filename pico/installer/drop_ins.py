@@ -5,13 +5,13 @@ from __future__ import annotations
 import glob
 import re
 import shlex
-from collections.abc import Iterator, Sequence
+import socket
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import attrs
 
-from pico.errors import PicoError
 from pico.installer.systemd import Manager
 from pico.installer.units import InstalledService
 
@@ -25,50 +25,70 @@ _ASSIGNMENT: Final = re.compile(
     r"""(?ms)^[ \t]*(\w+)[ \t]*=[ \t]*(?:'([^']*)'|"((?:\\.|[^"\\])*)"|((?:\\.|[^\\\n])*))"""
 )
 
+_SPECIFIER: Final = re.compile(r"%(d/[\w.-]+|\w|%)")
+
+#: The directives that only provide settings, in the order in which they take effect.
+_ORDER: Final = {"Environment": 1, "EnvironmentFile": 2, "ExecStart": 3}
+
+
+class _Directive(NamedTuple):
+    path: Path
+    key: str
+    value: str
+
 
 def with_drop_ins(service: InstalledService, unit: str, manager: Manager) -> InstalledService:
     """Return a service with the variables, the account and the command from its drop-ins.
 
-    :raises PicoError: a drop-in is not understood, or a file cannot be read.
+    Its ``drop_ins`` are those that do anything else too, or that cannot be read or understood completely.
     """
     folders = [_RUNTIME, manager.directory] if manager.is_system else [manager.directory]
     paths = {path.name: path for folder in folders for path in (folder / f"{unit}.d").glob("*.conf")}
-    files: list[str] = []
-    with_others: dict[Path, None] = {}
+    incomplete: set[Path] = set()
+    directives: list[_Directive] = []
     for _, path in sorted(paths.items()):
-        for key, value in _directives(path):
-            if key == "EnvironmentFile":
-                files = [*files, value] if value else []
-                continue
-            try:
-                service = _with_directive(service, key, value)
-            except ValueError:
-                raise PicoError(f"{key}= in {path} is not understood; name the node with -c and --state-dir") from None
-            if key not in ("Environment", "ExecStart") or re.search(r"%[^%]", value.replace("%%", "")):
-                with_others[path] = None
-    environment = {**service.environment, **dict(_variables_in(files))}
-    return attrs.evolve(service, environment=environment, drop_ins=[*map(str, with_others)])
+        try:
+            for directive in _read_directives(path):
+                if not directive.value:  # This resets the earlier values.
+                    directives = [each for each in directives if each.key != directive.key]
+                directives.append(directive)
+        except OSError:
+            incomplete.add(path)
+    specifiers = _specifiers(directives, manager)
+    for path, key, value in sorted(directives, key=lambda each: _ORDER.get(each.key, 0)):
+        try:
+            service = _with_directive(service, key, _SPECIFIER.sub(lambda found: specifiers[found[1]], value))
+        except (KeyError, ValueError, OSError):
+            incomplete.add(path)
+    incomplete.update(each.path for each in directives if each.key not in _ORDER)
+    return attrs.evolve(service, drop_ins=sorted(map(str, incomplete)))
 
 
-def _read(path: Path) -> str:
-    try:
-        return path.read_text(encoding="utf-8-sig", errors="replace")
-    except OSError as error:
-        raise PicoError(f"cannot read {path}, which the service uses: {error.strerror}; try it with sudo") from None
+def _read(path: Path | str) -> str:
+    return Path(path).read_text(encoding="utf-8-sig", errors="replace")
 
 
-def _directives(path: Path) -> list[tuple[str, str]]:
+def _read_directives(path: Path) -> list[_Directive]:
     text = re.sub(r"(?m)^[ \t]*[#;].*\n?", "", _read(path))
-    return _DIRECTIVE.findall(text.replace("\\\n", " "))
+    return [_Directive(path, key, value) for key, value in _DIRECTIVE.findall(text.replace("\\\n", " "))]
+
+
+def _specifiers(directives: Sequence[_Directive], manager: Manager) -> dict[str, str]:
+    """Return the usual specifiers. The path of a credential stands for the file of which it is a copy."""
+    found = {"%": "%", "H": socket.gethostname(), "E": str(manager.directory.parents[1])}
+    found |= {"S": "/var/lib", "t": "/run"} if manager.is_system else {"h": str(Path.home())}
+    credentials = (each.value.partition(":") for each in directives if each.key == "LoadCredential")
+    return found | {f"d/{name}": path for name, _, path in credentials if path.startswith("/")}
 
 
 def _with_directive(service: InstalledService, key: str, value: str) -> InstalledService:
-    value = value.replace("%%", "%")
     if key == "Environment":
         assigned = {name: text for name, _, text in (word.partition("=") for word in shlex.split(value))}
         return attrs.evolve(service, environment={**service.environment, **assigned} if value else {})
+    if key == "EnvironmentFile" and value:
+        return attrs.evolve(service, environment={**service.environment, **dict(_variables_in(value))})
     if key == "ExecStart" and value:
-        words = shlex.split(value.replace("$$", "$"))
+        words = list(_expanded(shlex.split(value), service.environment))
         return attrs.evolve(service, arguments=words[words.index(service.arguments[0]) :])
     if key == "User":
         return attrs.evolve(service, user=value)
@@ -77,12 +97,19 @@ def _with_directive(service: InstalledService, key: str, value: str) -> Installe
     return service
 
 
-def _variables_in(patterns: Sequence[str]) -> Iterator[tuple[str, str]]:
-    for pattern in patterns:
-        paths = sorted(glob.glob(pattern.removeprefix("-")))
-        if not paths and not pattern.startswith("-"):
-            paths = [pattern]  # Reading it says what is wrong.
-        for path in paths:
-            for name, literal, quoted, bare in _ASSIGNMENT.findall(_read(Path(path))):
-                quoted = re.sub(r'\\(?:\n|(["\\$`]))', r"\1", quoted)
-                yield name, literal + quoted + re.sub(r"\\(?:\n|(.))", r"\1", bare.rstrip())
+def _expanded(words: Sequence[str], environment: Mapping[str, str]) -> Iterator[str]:
+    for word in words:
+        if re.fullmatch(r"\$\w+", word):
+            yield from shlex.split(environment.get(word[1:], ""))
+        else:
+            yield re.sub(r"\$(\$)|\$\{(\w+)\}", lambda found: found[1] or environment[found[2]], word)
+
+
+def _variables_in(pattern: str) -> Iterator[tuple[str, str]]:
+    paths = sorted(glob.glob(pattern.removeprefix("-")))
+    if not paths and not pattern.startswith("-"):
+        raise FileNotFoundError(pattern)
+    for path in paths:
+        for name, literal, quoted, bare in _ASSIGNMENT.findall(_read(path)):
+            quoted = re.sub(r'\\(?:\n|(["\\$`]))', r"\1", quoted)
+            yield name, literal + quoted + re.sub(r"\\(?:\n|(.))", r"\1", bare.rstrip())

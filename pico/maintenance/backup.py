@@ -36,16 +36,14 @@ from pico.maintenance.settings_file import (
 from pico.node.fleet.database.backup import Summary, copy_database, create_database, summarize
 from pico.node.fleet.membership.mark import MARK_FILE
 from pico.node.fleet.releases.store import DEFAULT_DIRECTORY
-from pico.node.server.backup_record import BACKUP_RECORD, BackupRecord, basis_of, record_file
+from pico.node.server.backup_record import BACKUP_RECORD, RESTORED, BackupRecord, basis_of, record_file
 from pico.node.server.key_history import HISTORY, TOKEN_KEY, read_history
 from pico.node.server.node import with_ssh
 from pico.node.server.settings import settings_in_use
 
-#: The files in ``state_dir`` with the snapshot of the database, with the lock of its writer, and with the checksum of
-#: the archive that was restored there.
+#: The files in ``state_dir`` with the snapshot of the database, and with the lock of its writer.
 SNAPSHOT: Final = "archive.db"
 _LOCK: Final = "archive.lock"
-RESTORED: Final = "restored"
 
 #: What a backup leaves out of ``state_dir``: databases, unfinished files, locks, what belongs to a process or to this
 #: machine, and other backups.
@@ -101,6 +99,8 @@ class Archiver:
                 f"the running node has {' and '.join(essential)}, but this command does not; name the node's file with "
                 "-c, and give the command the node's PICO_ variables"
             )
+        if node.running_secrets and node.running_secrets[0] not in node.fingerprints():
+            raise PicoError("the running node signs with a secret that is no longer in its files; run 'pico reload'")
         self.missing += [f"the running node's setting {name}" for name in lacking]
         may_have_secret = (self._state / TOKEN_KEY).exists() and not read_history(str(self._state)).standalone
         if may_have_secret and not (node.in_use or node.path or node.config.cluster.secret_keys):
@@ -173,7 +173,8 @@ class Archiver:
         # The files that are beside the configuration keep their names.
         self._files = {path.name: path for path in sorted(files) if path.parent == Path(node.path).absolute().parent}
         self._files.pop(CONFIG_FILE, None)
-        self.missing += sorted(each for each in named if each and not os.path.exists(each))
+        if gone := sorted(each for each in named if each and not os.path.exists(each)):
+            raise PicoError(f"cannot find {gone[0]}, which the node's settings name; bring it back, or change them")
         self._add_files_of_database()
         return with_values_replaced(text, lambda value: self._relocate(value, files))
 
@@ -250,7 +251,7 @@ class Archiver:
             # Agents that join later can be adopted only if the backup has the ID of their fleet.
             create_database(address)
         with snapshot_file(self._state) as snapshot:
-            copy_database(address, DatabaseAddress(path=str(snapshot)), replace=False)
+            copy_database(address, DatabaseAddress(path=str(snapshot)), replace=False, keep_version=True)
             self.records = summarize(DatabaseAddress(path=str(snapshot)))
             yield DATABASE, snapshot.open("rb")
 

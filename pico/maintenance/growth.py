@@ -12,15 +12,19 @@ import attrs
 import msgspec
 
 from pico.base.state_files import replacing, write_private
-from pico.config.addresses import is_local, parse_address
+from pico.config.addresses import Address, is_local, parse_address
 from pico.config.exposure import with_addresses
+from pico.config.fields import parse_value
 from pico.config.fleet import DEFAULT_FILE, DatabaseAddress
+from pico.config.keys import keys_of
+from pico.config.server import ServerConfig
 from pico.errors import PicoError
 from pico.installer.systemd import find_account, is_root
 from pico.maintenance.database_url import DatabaseChoice, with_files_copied
 from pico.maintenance.local_node import DATABASE_FILE, NO_SECRET, NodeSetup, rewrite
 from pico.maintenance.settings_file import Value
 from pico.node.fleet.database.backup import HasRecords, move_database, summarize
+from pico.node.gossip.seeds import parse_seed
 from pico.node.server.database_check import CANDIDATE, Candidate
 
 assert sys.platform != "win32"  # see pico.cli.main
@@ -132,8 +136,12 @@ def _port_settings(node: NodeSetup, address: str) -> dict[str, Value | None]:
     if is_local(bound.host):
         settings["cluster.gossip.bind_addr"] = f":{bound.port}"
     if address:
-        host = f"[{address}]" if ":" in address else address
-        settings["cluster.gossip.advertise_addr"] = f"{host}:{bound.port}"
+        try:
+            advertised = str(Address(*parse_seed(address, bound.port)))
+            parse_value(keys_of(ServerConfig).by_path["cluster", "gossip", "advertise_addr"], advertised)
+        except ValueError as error:
+            raise PicoError(f"--address: {error}") from None
+        settings["cluster.gossip.advertise_addr"] = advertised
     return settings
 
 

@@ -32,7 +32,7 @@ NO_SECRET: Final = (
     "and restart the node; a service without a configuration file gets both from 'pico service install server'"
 )
 
-#: Names in a state directory that only a node creates. An agent of the same user has the same default directory.
+#: Names in a state directory that only a node or its backup creates. An agent has the same default directory.
 _NODE_FILES: Final = (
     "token.key",
     "fleet",
@@ -41,6 +41,8 @@ _NODE_FILES: Final = (
     "revocations.json",
     "neighbours.json",
     "ssh-host-key",
+    "last-backup.json",
+    "backup-tag",
 )
 
 
@@ -55,6 +57,8 @@ class NodeSetup:
     :ivar environment: its environment variables.
     :ivar of_supervisor: names what systemd gives to the node besides its settings.
     :ivar in_use: the names of the settings that the running node has; empty if it could not be asked.
+    :ivar running_secrets: the fingerprints of the running node's secrets.
+    :ivar is_service: whether this is the node that commands find without any flag.
     """
 
     path: str
@@ -65,6 +69,8 @@ class NodeSetup:
     environment: Mapping[str, str] = attrs.field(factory=dict, repr=False)
     of_supervisor: Sequence[str] = ()
     in_use: Sequence[str] = ()
+    running_secrets: Sequence[str] = ()
+    is_service: bool = False
 
     @property
     def config(self) -> ServerConfig:
@@ -85,6 +91,13 @@ class NodeSetup:
         """Whether ``state_dir`` is a setting, and not the default of whoever runs the command."""
         return self.loaded.origins.get("state_dir") not in ("HOME", "XDG_STATE_HOME")
 
+    def fingerprints(self) -> list[str]:
+        """Return the fingerprints of the secrets in the node's files."""
+        from pico.node.server.own_keys import cluster_keys, fingerprint_of  # They take long to import.
+
+        cluster = self.config.cluster
+        return [*map(fingerprint_of, cluster_keys(cluster.secret_keys, cluster.name))] if cluster.secret_keys else []
+
     def check_has_run(self) -> None:
         """Raise :class:`PicoError` unless the files show that this node has used ``state_dir``."""
         from pico.node.server.own_keys import derived_token_keys, read_token_key  # They take long to import.
@@ -94,12 +107,18 @@ class NodeSetup:
         if has_own_key and self.config.cluster.secret_keys and not self.names_state_dir:
             # This user may once have tried another node.
             has_run = read_token_key(state) in derived_token_keys(self.config)
-        elif not has_own_key and self.path and self.names_state_dir:
-            has_run = True  # Such a node may never have written a file.
         else:
-            has_run = any((state / name).exists() for name in _NODE_FILES)
+            has_run = any((state / name).exists() for name in _NODE_FILES) or (
+                not has_own_key and self._is_its_folder()
+            )
         if not has_run:
             raise PicoError(f"the node has no state in {state}; use sudo, or name its folder with --state-dir")
+
+    def _is_its_folder(self) -> bool:
+        """Return whether ``state_dir`` belongs to a node that may never have written a file."""
+        if self.is_service or (self.names_state_dir and "state_dir" not in self.overrides):
+            return True
+        return bool(self.path) and not (self.config.domain or os.listdir(self.state_dir))
 
     @property
     def database(self) -> DatabaseAddress | None:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import enum
 import hmac
 import shutil
+import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
@@ -23,16 +24,25 @@ from pico.base.state_files import FORMAT_FILE, is_missing, make_directory, repla
 from pico.config.fleet import DEFAULT_FILE, DatabaseAddress
 from pico.errors import PicoError
 from pico.maintenance.archive import CONFIG, DATABASE, STATE, read_archive
-from pico.maintenance.backup import RESTORED, snapshot_file
+from pico.maintenance.backup import snapshot_file
 from pico.maintenance.database_url import DatabaseChoice, files_in, with_files_copied, with_files_replaced
 from pico.maintenance.local_node import CONFIG_FILE, DATABASE_FILE, NodeSetup, rewrite
 from pico.maintenance.new_machine import adjustments, find_running_nodes
 from pico.maintenance.settings_file import Value, with_settings, with_values_replaced
 from pico.node.cluster import neighbours
-from pico.node.fleet.database.backup import HasRecords, Summary, copy_database, note_backup, summarize
+from pico.node.fleet.database.backup import (
+    HasRecords,
+    Summary,
+    copy_database,
+    note_backup,
+    recent_heartbeats,
+    summarize,
+)
 from pico.node.fleet.database.transaction import Transaction
-from pico.node.fleet.history.presence import forget_connections
+from pico.node.fleet.history.events import record_rebuild
+from pico.node.fleet.history.presence import DEAD_AFTER, HEARTBEAT, forget_connections
 from pico.node.fleet.membership.evidence import await_tokens
+from pico.node.server.backup_record import RESTORED
 from pico.node.server.node import UNFINISHED_RESTORE
 
 #: The value of ``--database`` for the default file in ``state_dir``.
@@ -202,6 +212,8 @@ class Restore:
         running = find_running_nodes(node.config, self._state_dir)
         if running and options.records is not Records.KEEP and repr(target) != repr(node.database):
             raise PicoError(f"the cluster still runs at {running[0]}; stop its nodes before you use another database")
+        if not running and target is not None and options.records is not Records.REFUSE:
+            _check_unused(target)
         changes = list(adjustments(node.config, running))
         self._change({each.setting: each.value for each in changes})
         self.notes += map(str, changes)
@@ -278,6 +290,20 @@ def mark_as_rebuilt(backup_time: float, transaction: Transaction) -> None:
     note_backup(transaction, backup_time)
     forget_connections(transaction, backup_time)
     await_tokens(transaction)
+    record_rebuild(transaction)
+
+
+def _check_unused(target: DatabaseAddress) -> None:
+    """Refuse a database that other nodes use, because this node would not find them and would split the cluster."""
+    earlier = recent_heartbeats(target, DEAD_AFTER) if _examine(target).id else set()
+    if not earlier:
+        return
+    time.sleep(HEARTBEAT + 2)  # They may have just been lost.
+    if running := recent_heartbeats(target, DEAD_AFTER) - earlier:
+        raise PicoError(
+            f"node {min(running)[0]} still uses {target!r}, at an address that the backup does not know; stop that "
+            "node, or run 'pico cluster invite' there, and use its file in place of the backup"
+        )
 
 
 def _examine(target: DatabaseAddress) -> Summary:

@@ -142,6 +142,8 @@ def _edit(text: str, path: Sequence[str], value: Value | None) -> str:
             section = node
         elif value is None:
             return text if path else _remove(text, section, key, node)
+        elif isinstance(node, yaml.ScalarNode) and node.start_mark.line > key.end_mark.line:
+            return text[: node.start_mark.index] + _flow(path, value) + text[_end(text, node) :]
         else:
             return f"{text[: key.end_mark.index]}: {_flow(path, value)}{text[_end(text, node) :]}"
 
@@ -166,8 +168,11 @@ def _remove(text: str, section: yaml.MappingNode, key: yaml.Node, node: yaml.Nod
 def _end(text: str, node: yaml.Node) -> int:
     """Return where a value ends. The parser includes the comments after a block."""
     if isinstance(node, yaml.CollectionNode) and not node.flow_style:
-        last = node.value[-1]
-        return _end(text, last[1] if isinstance(node, yaml.MappingNode) else last)
+        if isinstance(node, yaml.SequenceNode):
+            return _end(text, node.value[-1])
+        key, value = node.value[-1]
+        is_alias = value.start_mark.index < key.end_mark.index  # It has the position of its anchor.
+        return _end_of_line(text, key.end_mark.index) if is_alias else _end(text, value)
     return len(text[: node.end_mark.index].rstrip())
 
 

@@ -46,4 +46,4 @@ class ArchiveTests(SynchronousTestCase):
             (folder / "saved").write_bytes(files["database"])
             restored = rows_of(folder / "state/fleet/fleet.db")
             for table, rows in rows_of(folder / "saved").items():
-                self.assertEqual(restored[table], rows, table)
+                self.assertEqual({row for row in restored[table] if "fleet.restored" not in row}, rows, table)

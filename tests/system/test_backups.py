@@ -9,7 +9,7 @@ from unittest import SkipTest
 
 from tests.system.case import run
 from tests.system.postgres import PostgreSQL
-from tests.system.processes import PICO, ROOT, eventually
+from tests.system.processes import PICO, ROOT
 from tests.system.servers import Server, ServerTestCase
 
 
@@ -63,18 +63,21 @@ class BackupTests(ServerTestCase):
         self.assertIn("proxy.auth.hmac_secret_key", self.first.run("restore", "--check", self.archive))
 
         shutil.copytree(self.first.state, self.testbed.directory / "home/pico")
+        stale = f"--state-dir={self.testbed.directory}/home/pico"
+        self.assertIn("has its state in", self.refusal(self.first.attempt("backup", self.archive, stale)))
         self.first.environment |= {"STATE_DIRECTORY": "", "XDG_STATE_HOME": str(self.testbed.directory / "home")}
         self.assertIn(f"has its state in {self.first.state}", self.refusal(self.first.attempt("backup", self.archive)))
 
     def test_later_nodes_backup_rebuilds_the_fleet_without_the_other_servers_and_with_a_new_password(self):
         database = self.grow()
         token = self.first.token()
+        self.first.run("backup", self.archive)
         second = self.further_server(self.first, "second")
-        second.run("backup", self.archive)
         spare = Server(self, "spare")
+        self.assertIn("still uses postgresql://", self.refusal(spare.restore(self.archive, "--replace")))
+        second.run("backup", self.archive)
         self.assertIn("the cluster still runs", self.refusal(spare.restore(self.archive)))
         self.assertIn("stop its nodes", self.refusal(spare.restore(self.archive, "--database=sqlite", "--replace")))
-        eventually(lambda: "Last backup: 20" in self.first.run("status"), "the other node to hear of it", interval=2)
         self.first.lose()
         second.lose()
 

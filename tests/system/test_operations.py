@@ -12,11 +12,11 @@ The agents speak the protocol without any timers, and at worst: each asks for a 
 
 from __future__ import annotations
 
+import contextlib
 import json
 import random
 import sqlite3
 import tarfile
-from contextlib import closing, suppress
 from pathlib import Path
 from subprocess import CalledProcessError
 
@@ -138,7 +138,7 @@ class OperationTests(ServerTestCase):
         return {each["id"] for each in listed["agents"] if each["joined"]}
 
     def in_postgres(self):
-        with suppress(CalledProcessError):  # It has no tables yet.
+        with contextlib.suppress(CalledProcessError):  # It has no tables yet.
             return set(self.postgres.query("SELECT id FROM agents"))
         return set()
 
@@ -254,7 +254,7 @@ class OperationTests(ServerTestCase):
         copy = path.with_suffix(".db")
         with tarfile.open(path) as tar:
             copy.write_bytes(tar.extractfile("database").read())
-        with closing(sqlite3.connect(copy)) as database:
+        with contextlib.closing(sqlite3.connect(copy)) as database:
             saved = {row[0] for row in database.execute("SELECT id FROM agents")}
         self.expect(self.on_record() <= saved, "a backup lacks agents")
         self.backups.append(Backup(path, frozenset(self.denied), self.url))

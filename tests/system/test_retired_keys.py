@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import socket
 import ssl
+from functools import partial
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
@@ -76,6 +77,7 @@ class RetiredKeyTests(ServerTestCase):
 
     def wait_for_revocation(self, *servers):
         eventually(lambda: self.is_revoked(self.old), "the revocation", timeout=120, interval=0.5)
+        eventually(lambda: self.serial_at(servers[0]) != self.old, "the replacement", timeout=120, interval=0.5)
         (serial,) = set(map(self.serial_at, servers))
         self.assertFalse(self.is_revoked(serial))
         eventually(lambda: "retired key" not in servers[0].run("status"), "all steps to end", timeout=120, interval=2)
@@ -116,28 +118,34 @@ class RetiredKeyTests(ServerTestCase):
         for archive, has_new_secret in ((between, True), (before, False)):
             rebuilt = Server(self, archive.stem)
             self.assertEqual(rebuilt.restore(archive).returncode, 0)
-            self.order_again(rebuilt)
+            rebuilt.start()
+            self.wait_for_revocation(rebuilt)
             self.assertEqual(self.account_of(rebuilt).url == self.leaked.url, has_new_secret)
             self.assertNotEqual(self.account_of(rebuilt).key, self.leaked.key)
             self.assertEqual("may still order certificates" in rebuilt.run("status"), not has_new_secret)
             rebuilt.lose()
 
+    def take_account(self):
+        change = partial(key_change, self.leaked.private_key, make_key(), account=self.leaked.url)
+        self.assertEqual(self.as_thief("keyChange", change), 200)
+
     def test_node_registers_anew_and_says_so_if_a_thief_has_taken_the_account(self):
-        taken = self.as_thief(
-            "keyChange", lambda url: key_change(self.leaked.private_key, make_key(), url, self.leaked.url)
-        )
-        self.assertEqual(taken, 200)
+        self.take_account()
         self.rotate(self.first)
         self.assertIn("may still work", self.first.run("keys", "retire", "--yes"))
         self.wait_for_revocation(self.first)
         self.assertIn("may still order certificates", self.first.run("status"))
 
-    def test_old_account_is_deactivated_if_the_new_secret_has_an_account_already(self):
+    def test_node_without_the_file_of_the_account_finds_it_during_a_rotation(self):
         self.rotate(self.first)
         self.first.program.kill()
         (file,) = self.first.state.glob("accounts/*.json")
         file.unlink()
         self.order_again(self.first)
-        self.assertTrue(self.thief_can_order())
-        self.assertNotIn("may still work", self.first.run("keys", "retire", "--yes"))
-        self.assertFalse(self.thief_can_order())
+        self.assertEqual(self.account_of(self.first).url, self.leaked.url)
+
+    def test_order_goes_on_with_a_new_account_after_the_old_one_was_taken(self):
+        self.take_account()
+        self.first.program.kill()
+        self.order_again(self.first)
+        self.assertIn("may still order certificates", self.first.run("status"))

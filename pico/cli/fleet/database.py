@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -131,10 +131,8 @@ def accept(url: AdminURL, output: str) -> None:
     """
     with suppress(PicoError):  # A database that is lost altogether cannot list anything.
         if call(url, "GET", route("fleet", "database"), DatabaseStatus).state is DatabaseHealth.RESTORED:
-            unknown = call(url, "GET", route("fleet", "unknown"), UnknownAgentList).agents
-            if names := [full_name(each.tenant, each.name) for each in unknown if each.state != "waiting"]:
-                text = f"this disconnects the agents that the backup lacks, until 'pico fleet adopt': {_some_of(names)}"
-                click.echo(printable(text), err=output == "json")
+            for line in _losses(call(url, "GET", route("fleet", "unknown"), UnknownAgentList)):
+                click.echo(printable(line), err=output == "json")
     done = call(url, "POST", route("fleet", "database", "accept"), Acceptance)
     if output == "json":
         print_json(done)
@@ -153,6 +151,13 @@ def accept(url: AdminURL, output: str) -> None:
     if done.awaited_agents:
         click.echo(printable(f"agents that have not presented their token yet: {_some_of(done.awaited_agents)}"))
         click.echo("each of them gets its later restrictions back when it connects, unless it has lost its token")
+
+
+def _losses(found: UnknownAgentList) -> Iterator[str]:
+    if names := [full_name(each.tenant, each.name) for each in found.agents if each.state != "waiting"]:
+        yield f"this disconnects the agents that the backup lacks, until 'pico fleet adopt': {_some_of(names)}"
+    if names := [f"{agent} ({' '.join(endpoints)})" for agent, endpoints in found.lost_endpoints.items()]:
+        yield f"this closes the endpoints that the backup does not allow, until 'pico fleet change': {_some_of(names)}"
 
 
 def _some_of(names: Sequence[str]) -> str:

@@ -426,6 +426,8 @@ def remove(agent: str, tenant: str, from_backup: bool, url: AdminURL, output: st
     removal = call(url, "DELETE", path, Removal)
     if output == "json":
         print_json(removal)
+    elif removal.was_removed:
+        click.echo("the backup's machine was removed already, so nothing has changed; any later machine stays")
     else:
         confirmed = f"; confirmed by {', '.join(removal.confirmed)}" if removal.confirmed else ""
         who = full_name(removal.tenant, name)

@@ -30,10 +30,13 @@ def unknown(url: AdminURL, output: str) -> None:
     found = call(url, "GET", route("fleet", "unknown"), UnknownAgentList)
     if output == "json":
         print_json(found)
-    elif found.agents:
+        return
+    if found.agents:
         click.echo(table(["AGENT", "ENDPOINTS", "SEEN", "NOTE"], map(_row, found.agents)), nl=False)
     else:
         click.echo("no unknown agent has connected")
+    for agent, endpoints in found.lost_endpoints.items():
+        click.echo(printable(f"{agent} loses {', '.join(endpoints)} when you accept the database"))
 
 
 def _row(agent: UnknownAgent) -> list[str]:

@@ -99,7 +99,7 @@ def _write(node: NodeSetup, file: str, recipients: Sequence[str], *, is_schedule
     from pico.maintenance.backup import Archiver
     from pico.node.server.backup_record import record_file
 
-    if os.path.isdir(file):
+    if os.path.isdir(file) or file.endswith("/"):
         raise click.UsageError(f"{file} is a folder; write --into {file}, or name a file")
     archiver = Archiver(node)
     try:
@@ -107,9 +107,11 @@ def _write(node: NodeSetup, file: str, recipients: Sequence[str], *, is_schedule
             record = archiver.write_backup(archive, is_scheduled=is_scheduled)
     except OSError as error:
         # The snapshot of the database goes to the state directory.
-        error.filename = error.filename or f"{file} or {node.state_dir}"
+        output_name = "standard output" if file == "-" else file
+        error.filename = error.filename or f"{output_name} or {node.state_dir}"
         raise
-    record_file(node.state_dir).update(lambda stored: record.after(stored, time.time()))
+    if file != os.devnull:
+        record_file(node.state_dir).update(lambda stored: record.after(stored, time.time()))
     records = f"{archiver.records} from {node.database!r}" if archiver.records else "no database, because it has none"
     settings = node.path or "the node's settings"
     click.echo(printable(f"saved {settings}, {node.state_dir}, and {records}"), err=file == "-")

@@ -191,10 +191,14 @@ def retire(since: int | None, yes: bool, node: NodeSetup) -> None:
     call(running.url, "POST", path, Retirement, request)
     records = own.dns_records()
     abandoned = own.retire()
-    if "restart the node" in running.reload() or running.keys().nodes[0].secrets != [first]:
-        raise PicoError("the former keys are deleted, but only a restart of the node ends all of them; restart it now")
-    click.echo("the former keys are retired")
-    if own.authorities:
+    needs_restart = "restart the node" in running.reload() or running.keys().nodes[0].secrets != [first]
+    if not needs_restart:
+        click.echo("the former keys are retired")
+    if own.authorities and needs_restart:
+        click.echo(
+            "the ACME account and the certificates follow after the restart; see 'pico status' and 'pico doctor'"
+        )
+    elif own.authorities:
         _explain_certificates(own, records)
     for file in abandoned:
         say(f"deleted {file}, but that ACME account may still work, because the node no longer uses its CA")
@@ -205,6 +209,8 @@ def retire(since: int | None, yes: bool, node: NodeSetup) -> None:
     if foreign := ", ".join(secrets_of_operator(node.config)):
         click.echo(f"if a backup has leaked, replace these secrets yourself: {foreign}")
     click.echo("make a new backup, because the earlier ones no longer rebuild this node")
+    if needs_restart:
+        raise PicoError("the former keys are deleted, but only a restart of the node ends all of them; restart it now")
 
 
 def _explain_certificates(own: Secrets, former_records: Sequence[DNSRecord]) -> None:

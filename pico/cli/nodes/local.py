@@ -114,7 +114,9 @@ def _installed_node() -> NodeSetup | None:
     # A backup has the values of the variables that are settings, or that the file refers to.
     foreign = [name for name in service.environment if not name.startswith("PICO_") and name not in node.text]
     variables = [f"the service's variable {name}" for name in foreign if name in NETWORK or name not in INHERITED]
-    return attrs.evolve(node, of_supervisor=[*variables, *(f"the drop-in {path}" for path in service.drop_ins)])
+    return attrs.evolve(
+        node, is_service=True, of_supervisor=[*variables, *(f"the drop-in {path}" for path in service.drop_ins)]
+    )
 
 
 def _confirmed(node: NodeSetup) -> NodeSetup:
@@ -126,8 +128,9 @@ def _confirmed(node: NodeSetup) -> NodeSetup:
         running = RunningNode(node).keys()
     # A container sees the same folder under another path.
     if running.state_inode == str(state.stat().st_ino):
-        return attrs.evolve(node, in_use=running.settings)
-    if running.state_dir and not node.names_state_dir:
+        return attrs.evolve(node, in_use=running.settings, running_secrets=running.nodes[0].secrets)
+    # Only different secrets show that another node has the admin port of a node that is stopped.
+    if running.state_dir and (running.nodes[0].secrets == node.fingerprints() or not node.names_state_dir):
         where = printable(running.state_dir)
         raise PicoError(f"the running node has its state in {where}, not in {state}; use sudo, or add --state-dir")
     node.check_has_run()

@@ -142,7 +142,7 @@ def _install_backup(arguments: Sequence[str], *, has_flags: bool) -> None:
         require_systemd()
     from pico.cli.tools.service_backup import install_backup
 
-    with install_backup.make_context("backup", list(arguments), click.get_current_context()) as context:
+    with install_backup.make_context("install backup", list(arguments), click.get_current_context().parent) as context:
         _refuse_variables()
         install_backup.invoke(context)
 
@@ -349,11 +349,11 @@ def status(program: str | None, output: str) -> None:
 def _describe(program: str | None) -> Sequence[Mapping[str, object]]:
     if sys.platform == "win32":
         return [windows.describe()]
-    if program == "backup":
-        from pico.installer.backup_timer import describe_timer
+    from pico.installer.backup_timer import describe_timer
 
-        return [describe_timer(manager) for _, manager in _installed(program)]
-    return [manager.describe(unit) for unit, manager in _installed(program)]
+    services = [manager.describe(unit) for unit, manager in _installed(program) if unit != BACKUP_SERVICE]
+    managers = (Manager(False), Manager(True)) if program in (None, "backup") else ()
+    return [*services, *(describe_timer(each) for each in managers if each.has(BACKUP_SERVICE))]
 
 
 def _one_line(record: Mapping[str, object]) -> str:
@@ -404,7 +404,8 @@ def restart(program: str | None) -> None:
     try:
         manager.run("restart", unit)
     except PicoError as error:
-        raise PicoError(f"{str(error).removesuffix('.')}; see 'pico service logs'") from None
+        logs = f"pico service logs {program or ''}".strip()
+        raise PicoError(f"{str(error).removesuffix('.')}; see '{logs}'") from None
     click.echo(f"restarted {unit}")
 
 

@@ -48,9 +48,10 @@ def install_backup(folder: str, recipients: Sequence[str], keep: str | None, nod
     keep = keep or DEFAULT_KEEP
     command = [*lasting_command(), "backup", f"--into={path}", f"--keep={keep}"]
     command += [f"--encrypt-to={each}" for each in recipients]
-    if given := click.get_current_context().obj:
-        # The timer may have another default than this command.
-        named = {**given, "state_dir": node.state_dir}
+    if not node.is_service:
+        named = dict(click.get_current_context().obj)
+        if not node.names_state_dir:
+            named["state_dir"] = node.state_dir  # The timer may have another default than this command.
         command += [f"{flag_of(tuple(name.split('.')))}={text}" for name, text in named.items()]
     units = render_backup(command, str(path), {"PATH": os.path.dirname(age)}, "root" if manager.is_system else "")
     path.parent.mkdir(parents=True, exist_ok=True)

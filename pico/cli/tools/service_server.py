@@ -67,9 +67,8 @@ class ServerFiles:
         self._environment = dict(caller.environment(own))
         if manager.is_system and uses_system_state(caller):
             self._environment["STATE_DIRECTORY"] = str(SYSTEM_STATE)
-        with suppress(PicoError):  # systemd reports this when it starts the service.
-            added = with_drop_ins(InstalledService("pico", ["server"], {}), UNIT_NAMES["server"], manager)
-            self._environment |= added.environment
+        added = with_drop_ins(InstalledService("pico", ["server"], {}), UNIT_NAMES["server"], manager)
+        self._environment |= added.environment
         #: The earlier content of the files that are changed; ``None`` for a file that was missing.
         self._before: dict[Path, bytes | None] = {}
 
@@ -158,6 +157,11 @@ class ServerFiles:
     def _edit(self, settings: Mapping[str, str], others: Mapping[str, str]) -> None:
         node = self._load({**others, **{name: text for name, text in settings.items() if text}})
         changes = settings_of(settings)
+        for variable, leaf in keys_of(ServerConfig).by_variable.items():
+            if leaf.dotted in changes and variable in self._environment:
+                raise PicoError(
+                    f"a drop-in sets {variable}, which overrides the file; use 'systemctl edit pico-server'"
+                )
         if settings.get("domain") and "former_domains" not in settings:
             with suppress(_Unloadable):  # The file is not complete without the flags.
                 before = self._load(others).config

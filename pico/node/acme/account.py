@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from email.utils import parsedate_to_datetime
 
 from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
@@ -35,6 +36,9 @@ _log = Logger(namespace="acme")
 
 #: The problems with which CAs refuse a key that has no valid account.
 _NO_ACCOUNT = ("accountDoesNotExist", "unauthorized")
+
+#: The number of refused changes of a key after which the account is replaced. Some CAs list that request, and lack it.
+_KEY_CHANGE_ATTEMPTS = 3
 
 #: Seconds for one request, its connection included.
 _TIMEOUT = 30.0
@@ -97,6 +101,7 @@ class Account:
         self._directory_until = 0.0
         #: Is held while the account is registered, or gets another key.
         self._changing = DeferredLock()
+        self._refused_changes = 0
 
     @property
     def key(self) -> EllipticCurvePrivateKey:
@@ -104,6 +109,9 @@ class Account:
 
         :raises PicoError: it cannot be loaded.
         """
+        return self._load()
+
+    def _load(self) -> EllipticCurvePrivateKey:
         if self._key is None:
             self._saved = self._files.load(self.authority)
             self._key = self._saved.private_key
@@ -124,22 +132,31 @@ class Account:
             return await self._registered()
 
     async def _registered(self) -> SavedAccount:
-        key = self.key
+        self._load()
         directory = await self.directory()
-        url = self._saved.url
-        if not url:
-            payload: dict[str, object] = {"termsOfServiceAgreed": True}
-            if self._config.email:
-                payload["contact"] = [f"mailto:{self._config.email}"]
-            if directory.meta.external_account_required:
-                payload["externalAccountBinding"] = self._binding(key, directory.new_account)
-            url = (await self._post(directory.new_account, payload, key)).header("location")
+        derived = self._files.derived_keys(self.authority)
+        if not self._saved.url and len(derived) > 1:
+            # During a rotation, the account that other nodes use has the key of an earlier secret.
+            key, url = await self._find_any(derived)
+            if url:
+                self._use(key, url)
+        url = self._saved.url or await self._register(self.key)
         issuers = directory.meta.issuer_domain_names or directory.meta.caa_identities
         account = SavedAccount(self._saved.key, url, issuers, directory.meta.account_hash_prefix)
         if account != self._saved:
             self._files.save(self.authority, account)
             self._saved = account
         return account
+
+    async def _register(self, key: EllipticCurvePrivateKey) -> str:
+        directory = await self.directory()
+        payload = {"termsOfServiceAgreed": True, **self._contact()}
+        if directory.meta.external_account_required:
+            payload["externalAccountBinding"] = self._binding(key, directory.new_account)
+        return (await self._post(directory.new_account, payload, key)).header("location")
+
+    def _contact(self) -> dict[str, object]:
+        return {"contact": [f"mailto:{self._config.email}"]} if self._config.email else {}
 
     async def get(self, url: str) -> Document:
         """Send an unsigned request.
@@ -167,11 +184,19 @@ class Account:
                 if error.problem.kind == "accountDoesNotExist":
                     self._use(self._saved.key, "")  # Test authorities forget accounts.
                 elif self._saved == account:
-                    if await self._find(account.key) == account.url:
-                        raise
-                    await self._recover()
+                    await self._examine(error)
         account = await self.saved()
         return await self._post(url, payload, account.private_key, account.url)
+
+    async def _examine(self, error: Refused) -> None:
+        """Go on with another key if the saved key is the reason for a refusal, and otherwise raise an error."""
+        if await self._find(self._saved.key) != self._saved.url:
+            await self._recover()
+        elif "JWS verification" in error.problem.detail:
+            # For some seconds after a change, Let's Encrypt verifies signatures with the former key.
+            raise CAUnavailable(error.problem.reason, 0)
+        else:
+            raise error
 
     async def revoke(self, files: CertificateFiles) -> None:
         """Revoke a certificate with its own key, which works whichever account has ordered it."""
@@ -198,20 +223,46 @@ class Account:
                 self._key = None  # Another process may have changed the file.
                 if dump_key(self.key).decode() == key:
                     await self._recover(is_ended=bool(url))
+                if self._saved.issuers and not self._saved.url:
+                    await self._registered()  # The command prints the DNS record for the new account.
                 retired = self._files.load_retired(self.authority)
                 others = tuple(each for each in retired.keys if each != key)
                 self._files.save_retired(self.authority, replace(retired, keys=others))
 
+    async def has_lost_key(self) -> bool:
+        """Return whether the saved key no longer has its account, and in that case go on with another key."""
+        async with self._changing:
+            self._load()
+            is_lost = bool(self._saved.url) and await self._find(self._saved.key) != self._saved.url
+            if is_lost:
+                await self._recover()
+            return is_lost
+
     async def _end(self, key: str, account: str) -> None:
         old = load_key(key)
         new = self._files.next_key(self.authority)
+        if not await self._find(new):
+            if await self._change_key(old, load_key(new), account):
+                _log.info("the account {account} has a new key", account=account)
+                return
+            await self._register(load_key(new))  # If the CA refuses a second account, renewals need the first.
+        await self._post(account, {"status": "deactivated"}, old, account)
+        _log.info("deactivated the account {account}", account=account)
+
+    async def _change_key(self, old: EllipticCurvePrivateKey, new: EllipticCurvePrivateKey, account: str) -> bool:
+        """Change the key of an account, or return false if the CA cannot do that."""
         url = (await self.directory()).key_change
-        if url and not await self._find(new):
-            await self._post(url, key_change(old, load_key(new), url, account), old, account)
-            _log.info("the account {account} has a new key", account=account)
-        else:
-            await self._post(account, {"status": "deactivated"}, old, account)
-            _log.info("deactivated the account {account}", account=account)
+        if not url:
+            return False
+        try:
+            await self._post(url, key_change(old, new, url, account), old, account)
+        except (Refused, CAUnavailable) as error:
+            if not error.retry_after:
+                self._refused_changes += 1
+            if self._refused_changes < _KEY_CHANGE_ATTEMPTS:
+                raise
+            return False
+        return True
 
     async def _recover(self, *, is_ended: bool = False) -> None:
         """Go on with another key, because the saved key no longer has its account.
@@ -220,20 +271,15 @@ class Account:
         """
         former = self._saved
         keys = [each for each in self._files.derived_keys(self.authority) if each != former.key]
-        # The former key may have leaked, so it gets no new account.
-        key = keys[0] if keys else dump_key(make_key()).decode()
-        url = ""
-        for candidate in keys:
-            if url := await self._find(candidate):
-                key = candidate
-                break
+        key, url = await self._find_any(keys)
         if former.url not in ("", url):
             if not is_ended and await self._exists(former):
                 _log.warn("the account {url} has a key that this node lacks, and may still work", url=former.url)
                 retired = self._files.load_retired(self.authority)
                 self._files.save_retired(self.authority, replace(retired, lost=former.url))
             _log.warn("this node gets a new account; for dns-persist-01, 'pico doctor' then prints the new DNS record")
-        self._use(key, url)
+        # The former key may have leaked, so it gets no new account.
+        self._use(key or next(iter(keys), "") or dump_key(make_key()).decode(), url)
 
     def _use(self, key: str, url: str) -> None:
         account = replace(self._saved, key=key, url=url)
@@ -241,11 +287,27 @@ class Account:
         self._saved = account
         self._key = account.private_key
 
+    async def _find_any(self, keys: Sequence[str]) -> tuple[str, str]:
+        """Return the first key that has an account, and the URL of that account; both are empty if no key has one."""
+        for key in keys:
+            if url := await self._find(key):
+                return key, url
+        return "", ""
+
+    async def _look_up(self, key: EllipticCurvePrivateKey) -> Document:
+        url = (await self.directory()).new_account
+        payload = {"onlyReturnExisting": True, **self._contact()}
+        try:
+            return await self._post(url, payload, key)
+        except Refused as error:
+            if error.problem.kind != "externalAccountRequired":
+                raise
+        return await self._post(url, {**payload, "externalAccountBinding": self._binding(key, url)}, key)
+
     async def _find(self, key: str) -> str:
         """Return the URL of a key's account; empty if the key has no valid account."""
-        url = (await self.directory()).new_account
         try:
-            document = await self._post(url, {"onlyReturnExisting": True}, load_key(key))
+            document = await self._look_up(load_key(key))
         except Refused as error:
             if error.problem.kind not in _NO_ACCOUNT:
                 raise
@@ -258,7 +320,9 @@ class Account:
         try:
             await self._post(account.url, None, account.private_key, account.url)
         except Refused as error:
-            return error.problem.kind != "accountDoesNotExist" and "deactivated" not in error.problem.detail
+            return error.problem.kind != "accountDoesNotExist" and not re.search(
+                "deactivated|not active", error.problem.detail
+            )
         return True
 
     # Requests

@@ -321,6 +321,12 @@ class Authorities:
                 reasons.append(f"{authority.name}: {error}")
         raise PicoError(". ".join(reasons))
 
+    async def has_lost_key(self) -> bool:
+        for authority in self._authorities:
+            if await authority.account.has_lost_key():
+                return True
+        return False
+
     async def end_retired_keys(self) -> None:
         reasons = []
         for authority in self._authorities:

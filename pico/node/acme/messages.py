@@ -138,6 +138,12 @@ class IAuthorities(Protocol):
         :raises PicoError: such a key may still work.
         """
 
+    async def has_lost_key(self) -> bool:
+        """Return whether an account has got another key since it was saved.
+
+        :raises PicoError: an authority cannot be asked.
+        """
+
 
 _T = TypeVar("_T")
 

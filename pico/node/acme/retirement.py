@@ -46,6 +46,7 @@ class RetiredCertificates:
     _remember: Callable[[Sequence[str]], object]
     #: Lists the other nodes that clients may reach, even if this node does not.
     _nodes: Callable[[], Sequence[NodeId]]
+    _is_restored: bool
     _authorities: IAuthorities
     _store: CertificateStore
     _peers: Peers | None
@@ -63,7 +64,7 @@ class RetiredCertificates:
             self._replaced.pop(issued.fingerprint, None)
 
     def add(self, issued: Issued) -> None:
-        """Retire a certificate because another node has."""
+        """Retire a certificate whose retirement this node has missed."""
         self.fingerprints[issued.fingerprint] = None
         self._remember([issued.fingerprint])
 
@@ -78,14 +79,15 @@ class RetiredCertificates:
         """Return the retired certificates that this node has replaced, and that are still valid."""
         return [each for each in self._replaced.values() if each in self and not self._has_expired(each)]
 
-    async def end_account_keys(self) -> None:
-        """Return once no retired key has an account."""
+    async def check_accounts(self) -> bool:
+        """Return once no retired key has an account, with whether the node is restored from before a retirement."""
         delay = FIRST_RETRY
         while True:
             try:
-                return await self._authorities.end_retired_keys()
+                await self._authorities.end_retired_keys()
+                return self._is_restored and await self._authorities.has_lost_key()
             except PicoError as error:
-                _log.warn("a retired key may still have its account: {reason}; trying again", reason=str(error))
+                _log.warn("cannot check or change the key of an account: {reason}; trying again", reason=str(error))
             delay = await self._wait(delay)
 
     async def revoke_all(self) -> None:

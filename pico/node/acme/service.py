@@ -79,7 +79,7 @@ _QUIET = 5.0
 #: The seconds after which a renewal that failed on another node is retried.
 _RETRY = 3600.0
 
-#: Seconds after the node's start from which a retired certificate is given up if no agent serves its name.
+#: Seconds after which a retired certificate is given up if no agent serves its name.
 UNUSED_AFTER = 600.0
 
 
@@ -113,12 +113,14 @@ class Held:
     :ivar renew_at: when to renew the certificate, in seconds since the epoch.
     :ivar check_at: when to check next whether the certificate is still needed and due for renewal.
     :ivar needed: whether the certificate's names were still served at the last check.
+    :ivar unneeded_since: since when no check of a retired certificate has found its names served.
     """
 
     issued: Issued
     renew_at: float
     check_at: float = 0.0
     needed: bool = True
+    unneeded_since: float = inf
 
     @property
     def lifetime(self) -> float:
@@ -153,7 +155,6 @@ class AutomaticCertificates:
         self._store = store
         self.retired = retired
         self._revoking: Deferred[None] = succeed(None)
-        self._started = inf
         self._challenges = challenges
         self._limits = limits
         self._permitted = permitted
@@ -191,8 +192,7 @@ class AutomaticCertificates:
 
     def start(self) -> None:
         """Begin to obtain, copy and renew certificates, now that the other nodes are known."""
-        self._started = self._clock.seconds()
-        self._run(self.retired.end_account_keys(), "ending the retired keys of accounts")
+        self._run(self._check_accounts(), "checking the keys of accounts")
         self._check()
         self._revoke()
         if self._peers is not None:
@@ -496,13 +496,18 @@ class AutomaticCertificates:
         """Return the number of retired certificates that this node still serves."""
         return sum(held.issued in self.retired for held in self._held.values())
 
+    async def _check_accounts(self) -> None:
+        stored = [held.issued.fingerprint for held in self._held.values()]
+        if await self.retired.check_accounts():
+            self._retire(stored)  # The lost node has probably revoked them.
+
     def _retired_key(self, name: str) -> str:
         """Return the fingerprint of this node's certificate for a name if it is retired, and otherwise nothing."""
         held = self._held.get(name)
         return held.issued.fingerprint if held is not None and held.issued in self.retired else ""
 
     def _retire(self, fingerprints: Sequence[str]) -> None:
-        """Retire those of this node's certificates that another node has retired."""
+        """Retire those of this node's certificates that were retired elsewhere."""
         if news := set(fingerprints).difference(self.retired.fingerprints):
             for held in self._held.values():
                 if held.issued.fingerprint in news:
@@ -544,8 +549,9 @@ class AutomaticCertificates:
         is_retired = held.issued in self.retired
         if is_retired:
             held.check_at = now + (_MOST_PAUSE if name in self._problems else FIRST_RETRY)
+            held.unneeded_since = inf if held.needed else min(held.unneeded_since, now)
         if permission is None or not held.needed:
-            if self._expired(held) or (is_retired and self._clock.seconds() >= self._started + UNUSED_AFTER):
+            if self._expired(held) or now >= held.unneeded_since + UNUSED_AFTER:
                 self._set_aside(held.issued)
                 del self._held[name]
                 self._store.remove(name)

@@ -25,6 +25,9 @@ _EXPLAINED: Final = 1000
 #: Holds for the presence of an agent that was online in a restored backup, and has not connected since.
 _IS_RESTORED: Final = """state LIKE '%"restored":true%'"""
 
+#: Seconds after the acceptance of a restore from which such an agent counts as offline like any other.
+_MOVING: Final = 2 * 86_400
+
 #: Seconds for which the overview waits for the database.
 _TIMEOUT: Final = 2.0
 
@@ -40,24 +43,27 @@ async def find_problems(ledger: Ledger, tenant: str) -> Sequence[Problem]:
     try:
         return await ledger.read(
             tenant,
-            lambda read: [*_not_back(read), *_offline(read), *_failing(read), *_shared(read), *_copied(read)],
+            lambda read: [*_absent(read), *_failing(read), *_shared(read), *_copied(read)],
             timeout=_TIMEOUT,
         )
     except RequestError:
         return [Problem(unknown, "the database has not responded", urgent=False)]
 
 
+def _absent(transaction: Transaction) -> list[Problem]:
+    if not transaction.execute("SELECT 1 FROM restores WHERE accepted < 0 OR accepted > ?", transaction.now - _MOVING):
+        return _offline(transaction, MISSED)
+    return [*_not_back(transaction), *_offline(transaction, f"{MISSED} AND NOT {_IS_RESTORED}")]
+
+
 def _not_back(transaction: Transaction) -> list[Problem]:
-    if not transaction.execute("SELECT 1 FROM restores"):
-        return []
     ((count,),) = transaction.execute(f"SELECT count(*) {MISSED} AND {_IS_RESTORED}")
     what = "1 agent has" if count == 1 else f"{count:,} agents have"
     advice = "point the DNS records at this server, and stop the former server, because agents stay there while it runs"
     return [Problem(f"{what} not connected since the restore", advice)] if count else []
 
 
-def _offline(transaction: Transaction) -> list[Problem]:
-    missed = f"{MISSED} AND NOT {_IS_RESTORED}"
+def _offline(transaction: Transaction, missed: str) -> list[Problem]:
     rows = transaction.execute(f"SELECT tenant, name, serves {missed} ORDER BY since DESC LIMIT {_EXPLAINED}")
     if not rows:
         return []

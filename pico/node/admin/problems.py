@@ -42,13 +42,15 @@ _WARNINGS = {
     ),
     'pico_retired_keys_pending{step="lost_account"}': (
         "the former ACME account has a key that this node lacks, and may still order certificates; unless a restore "
-        "explains that, tell the certificate authority; deleting accounts/*.retired in state_dir ends this warning"
+        "explains that, tell the CA; when all else is done, delete accounts/*.retired in state_dir to end this warning"
     ),
     'pico_retired_keys_pending{step="replacement"}': (
-        "a certificate with a retired key is still in use; it is replaced once 'pico keys retire' has run on all nodes"
+        "a certificate with a retired key is still in use; its replacement needs 'pico keys retire' on all nodes, and "
+        "then a successful order"
     ),
     'pico_retired_keys_pending{step="revocation"}': (
-        "a certificate with a retired key is not revoked yet; no node may still serve it, and the log says more"
+        "a certificate with a retired key is not revoked yet; the log says why; if the node no longer uses its CA, "
+        "revoke its file in certificates/replaced in state_dir with another program, delete it, and restart the node"
     ),
 }
 

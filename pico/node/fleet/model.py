@@ -109,6 +109,7 @@ EVENT_TYPES: Final = (
     "target.ended",
     "certificate.failed",
     "token.expiring",
+    "fleet.restored",
 )
 
 
@@ -890,6 +891,9 @@ class Removal(msgspec.Struct):
     confirmed: Annotated[list[str], msgspec.Meta(description="The nodes that have stored the removal.")]
     unconfirmed: list[Unconfirmed]
     withdrawn_invitations: Annotated[list[str], msgspec.Meta(description="The open invitations for the name.")] = []
+    was_removed: Annotated[bool, msgspec.Meta(description="With `from_backup`, whether nothing was left to do.")] = (
+        False
+    )
 
 
 class NamedTenant(Arguments, frozen=True):
@@ -1026,6 +1030,10 @@ class UnknownAgent(msgspec.Struct):
 
 class UnknownAgentList(msgspec.Struct):
     agents: list[UnknownAgent]
+    lost_endpoints: Annotated[
+        dict[str, list[str]],
+        msgspec.Meta(description="For agents on record, the endpoints that only their tokens allow, until `accept`."),
+    ] = {}
 
 
 class NodeKeys(msgspec.Struct):

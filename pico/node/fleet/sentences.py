@@ -31,6 +31,7 @@ _SENTENCES: Final = {
     "target.ended": "Agent {agent} reports that its timed target {target} has ended ({reason}).",
     "certificate.failed": "The certificate for {certificate} cannot be renewed, and expires on {expires}: {problem}",
     "token.expiring": "The token of {token} is in use, and expires on {expires}.",
+    "fleet.restored": "The fleet was restored from a backup, so earlier reports about its agents may no longer hold.",
     TEST: "This is a test of Pico's notifications.",
 }
 

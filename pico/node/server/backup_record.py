@@ -17,6 +17,9 @@ from pico.node.server.own_keys import cluster_keys, fingerprint_of
 #: The file in ``state_dir``.
 BACKUP_RECORD: Final = "last-backup.json"
 
+#: The file in ``state_dir`` with the checksum of the archive that was restored there.
+RESTORED: Final = "restored"
+
 #: Seconds by which a time may be ahead. A later time comes from a wrong clock, and would hide all further backups.
 _MAX_AHEAD: Final = 3600
 

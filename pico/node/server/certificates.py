@@ -13,6 +13,7 @@ from twisted.internet.interfaces import IListeningPort
 from pico.base.exposition import Samples
 from pico.base.metrics import Metrics
 from pico.base.names import TLS, EndpointKey, NodeId, is_public_host
+from pico.base.state_files import is_missing
 from pico.config.addresses import parse_setting
 from pico.config.server import ServerConfig
 from pico.config.text import format_time
@@ -32,6 +33,7 @@ from pico.node.acme.store import CertificateStore
 from pico.node.admin.overview import Certificate
 from pico.node.cluster.member_table import Status
 from pico.node.proxy.domains import Domains
+from pico.node.server.backup_record import RESTORED
 from pico.node.server.cluster import ClusterPart
 from pico.node.server.key_history import KeyHistory, history_file, read_history
 from pico.node.server.part import Part
@@ -192,6 +194,7 @@ class Certificates(Part):
             is_settled=self._is_settled,
             remember=self._remember_retired,
             nodes=lambda: [NodeId(each.node) for each in self._cluster.describe_keys().nodes[1:]],
+            is_restored=not is_missing(state / RESTORED),
             authorities=authorities,
             store=store,
             peers=peers,

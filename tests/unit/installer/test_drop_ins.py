@@ -7,7 +7,6 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.errors import PicoError
 from pico.installer.drop_ins import with_drop_ins
 from pico.installer.systemd import Manager
 from pico.installer.units import InstalledService
@@ -41,12 +40,21 @@ class DropInTests(SynchronousTestCase):
 
     def test_drop_ins_with_other_directives_or_specifiers_are_named(self):
         service = self.read(
-            "ExecStart=\nExecStart=/bin/pico server -c x", "User=ada\nWorkingDirectory=-/srv", "Environment=B=%h"
+            "ExecStart=\nExecStart=/bin/pico server -c x", "User=ada\nWorkingDirectory=-/srv", "Environment=B=%m"
         )
         self.assertEqual(service.arguments, ["server", "-c", "x"])
         self.assertEqual((service.user, service.directory), ("ada", "/srv"))
         self.assertEqual([Path(each).name for each in service.drop_ins], ["1.conf", "2.conf"])
 
-    def test_what_cannot_be_read_is_an_error(self):
+    def test_variables_and_specifiers_are_expanded(self):
+        service = self.read(
+            "ExecStart=/bin/pico server $MORE $NONE --key=${KEY} $$",
+            'Environment="MORE=-c %E/x" KEY=%d/key\nLoadCredential=key:/keys/key.pem',
+        )
+        home = os.environ["XDG_CONFIG_HOME"]
+        self.assertEqual(service.arguments, ["server", "-c", f"{home}/x", "--key=/keys/key.pem", "$"])
+
+    def test_drop_in_that_is_not_understood_is_named(self):
         for text in ("EnvironmentFile=/gone", "ExecStart=/bin/wrapper", 'Environment="A'):
-            self.assertRaises(PicoError, self.read, text)
+            self.assertEqual(len(self.read(text).drop_ins), 1)
+        self.assertEqual(self.read("EnvironmentFile=/gone\nEnvironmentFile=\nEnvironmentFile=-/gone").drop_ins, [])

@@ -169,8 +169,23 @@ class BackupTests(SynchronousTestCase):
         self.assertIn("etc/key set.json", self.files())
 
     def test_archive_names_the_files_that_it_lacks(self):
-        self.configure("proxy: {auth: {jwks: {endpoint: 'file:///gone.json'}}, pages: {error: /gone.html}}\n")
-        self.assertEqual(self.restore(self.back_up()).manifest.missing, ["/gone.html", "/gone.json"])
+        self.configure("proxy: {auth: {jwks: {endpoint: 'file:///gone.json'}}}\n")
+        self.assertEqual(self.restore(self.back_up()).manifest.missing, ["/gone.json"])
+
+    def test_backup_fails_without_a_file_or_the_secret_that_the_node_needs(self):
+        self.configure("proxy: {pages: {error: /gone.html}}\n")
+        self.assertIn("/gone.html", str(self.assertRaises(PicoError, self.back_up)))
+        self.assertRaises(PicoError, Archiver, attrs.evolve(self.load(self.old), running_secrets=["another"]))
+
+    def test_backup_of_an_earlier_version_keeps_the_version_of_its_database(self):
+        self.configure("  gossip: {bind_addr: '127.0.0.1:8003'}\n")
+        self.back_up()
+        with closing(sqlite3.connect(self.old / "state/fleet/fleet.db")) as database:
+            database.executescript("DROP TABLE awaited_tokens; UPDATE fleet SET version = 8")
+        with tarfile.open(fileobj=io.BytesIO(self.back_up())) as tar:
+            (self.old / "saved").write_bytes(tar.extractfile("database").read())
+        with closing(sqlite3.connect(self.old / "saved")) as database:
+            self.assertEqual(database.execute("SELECT version FROM fleet").fetchall(), [(8,)])
 
     def test_backup_fails_if_the_running_node_has_a_secret_that_the_command_does_not_know(self):
         node = load_node({"state_dir": str(self.old / "state"), "domain": "example.com"}, {})

@@ -33,6 +33,8 @@ class SettingsFileTests(SynchronousTestCase):
             ("a:\n  b: 1\n  c: |\n    text\nd: 2\n", "a.c", None, "a:\n  b: 1\nd: 2\n"),
             ('{"a": 1, "b": 2}', "a", None, '{"b": 2}'),
             ("a: 1\r\nb: 2\r\n", "a", None, "b: 2\r\n"),
+            ("a:  # why\n  1\n", "a", "2", "a:  # why\n  2\n"),
+            ("a: &x 1\nb:\n  c: *x  # why\n", "b.d", "2", "a: &x 1\nb:\n  c: *x  # why\n  d: 2\n"),
             ("a: 1\n", "b.c", None, "a: 1\n"),
             ("a: [1, 2]  # why\nb: {}\n", "a", ["3"], "a: [3]  # why\nb: {}\n"),
             ("a: [1, 2]  # why\nb: {}\n", "b", None, "a: [1, 2]  # why\n"),

@@ -6,6 +6,7 @@ from pico.errors import RemoteProtocolError
 from pico.node.fleet.api.callers import APICaller, check_operator
 from pico.node.fleet.api.routes import APIRoute
 from pico.node.fleet.database.transaction import ALL_TENANTS, Transaction
+from pico.node.fleet.membership.evidence import lost_endpoints
 from pico.node.fleet.membership.ledger import Distrusted, Ledger
 from pico.node.fleet.membership.presented import PresentedTokens
 from pico.node.fleet.membership.records import find_agent
@@ -38,14 +39,15 @@ class Adoption:
     async def list_unknown(self, caller: APICaller, wanted: TenantFilter) -> UnknownAgentList:
         """List the agents that have a token of this fleet but no record, because a restored backup lacks them."""
 
-        def select(transaction: Transaction) -> list[UnknownAgent]:
+        def select(transaction: Transaction) -> UnknownAgentList:
             found = select_unknown(transaction, self._removals, "1 = 1")
             visible = [each for each in found if caller.sees_all(each.claims.tenant, each.claims.endpoints)]
-            return [_describe(transaction, each) for each in visible]
+            lost = {} if caller.is_confined else lost_endpoints(transaction)
+            return UnknownAgentList([_describe(transaction, each) for each in visible], lost)
 
         scope = caller.scope(wanted.tenant)
         await self._presented.flush()
-        return UnknownAgentList(await self._ledger.read(scope, select) if self._ledger.is_used else [])
+        return await self._ledger.read(scope, select) if self._ledger.is_used else UnknownAgentList([])
 
     async def adopt_agent(self, caller: APICaller, named: NamedAgent) -> UnknownAgent:
         """Give an unknown agent a record with the key and the permissions of its token, and remove the agent that has

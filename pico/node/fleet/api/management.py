@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
 from math import inf
 from typing import Final
 
@@ -19,7 +20,8 @@ from pico.node.fleet.api.listing import describe_agent, get_agent
 from pico.node.fleet.api.routes import APIRoute
 from pico.node.fleet.database.runner import TIMEOUT
 from pico.node.fleet.database.transaction import Transaction
-from pico.node.fleet.membership.invitations import InvitationRecord, check_pattern, withdraw_name
+from pico.node.fleet.membership.evidence import note_decision
+from pico.node.fleet.membership.invitations import InvitationRecord, check_pattern, withdraw_invitations, withdraw_name
 from pico.node.fleet.membership.ledger import Ledger
 from pico.node.fleet.membership.records import (
     AgentRecord,
@@ -100,6 +102,7 @@ class Management:
             caller.check(tenant, changed.endpoints, changed.ports)
             if changed.permissions != agent.permissions:
                 columns |= {"revision": transaction.count_change(), "restricted": transaction.now}
+                note_decision(transaction, agent, changed)
             elif changed == agent and not transaction.problems:
                 return agent, False
             return update_agent(transaction, agent, **columns), "revision" in columns
@@ -171,17 +174,28 @@ class Management:
             for agent in select_agents(transaction, condition, tenant, key.name, end):
                 caller.check(tenant, agent.endpoints, agent.ports)
                 return agent
-            detail = f"no restored backup has an agent {full_name(tenant, key.name)}; remove it without --from-backup"
+            detail = (
+                f"no restored backup has an agent {full_name(tenant, key.name)}; an agent that joined later appears in "
+                "'pico fleet unknown' when it connects, and gets no new token unless you adopt it"
+            )
             raise RemoteProtocolError(404, "no such agent", detail)
 
+        def remove(transaction: Transaction) -> list[InvitationRecord]:
+            transaction.author = caller.subject
+            for each in select_agents(transaction, "id = ? AND removed IS NULL", agent.id):
+                remove_agent(transaction, each, 0, self._ledger.run_triggers)
+            return withdraw_invitations(transaction, "replaces = ?", agent.id)
+
         agent = await self._ledger.read(tenant, find)
-        generation = agent.generation if agent.removed is not None else agent.generation + 1
-        problems = await self._order(key, Period(generation, expires))
-        try:
-            await self._ledger.change(tenant, lambda transaction: None)  # This records the fact.
-        except Unavailable:
+        if agent.removed is not None:
+            return Removal(tenant, key.name, agent.id, [], [], was_removed=True)
+        withdrawn = None
+        with suppress(Unavailable):  # Until the database is accepted, the fact is enough.
+            withdrawn = await self._ledger.change(tenant, remove)
+        problems = await self._order(key, Period(agent.generation + 1, expires))
+        if withdrawn is None:
             _check_stored(problems)
-        return _describe_removal(key, agent.id, problems, [])
+        return _describe_removal(key, agent.id, problems, withdrawn or [])
 
     def _check_fleet(self, *, shared: bool = True) -> None:
         if shared or not self._ledger.mark.changes:

@@ -34,11 +34,13 @@ def copy_database(
     *,
     replace: bool,
     finish: Callable[[Transaction], None] | None = None,
+    keep_version: bool = False,
 ) -> dict[str, int]:
     """Copy one snapshot of a database in one transaction, including its ID, and return the rows of each table.
 
     :param replace: whether the target may have records, which are then deleted.
     :param finish: makes further changes in the target, within the same transaction.
+    :param keep_version: whether the version of Pico that has written the source has to be able to copy the target.
     :raises PicoError: nothing has been copied.
     """
     files = [each.path for each in (source, target) if os.path.exists(each.path)]
@@ -71,6 +73,9 @@ def copy_database(
                     transaction.insert("restores", "changes, accepted", [(overwritten, 0)], "DO NOTHING")
                 if finish is not None:
                     finish(transaction)
+            if keep_version:
+                # The later tables stay empty. On SQLite, all migrations but the first two can be repeated.
+                connection.execute("UPDATE fleet SET version = ?", [max(version, 2)])
     return counts
 
 
@@ -139,6 +144,15 @@ def summarize(address: DatabaseAddress) -> Summary:
             return Summary()
         except DatabaseMoved as moved:
             return Summary(moved_to=moved.url)
+
+
+def recent_heartbeats(address: DatabaseAddress, seconds: float) -> set[tuple[str, float]]:
+    """Return the ID and the last heartbeat of each node that has written to a database within some seconds."""
+    with _connected(address) as connection, connection.transaction(Mode.READ, migrate=False) as transaction:
+        rows = transaction.execute(
+            "SELECT node, heartbeat FROM reporters WHERE heartbeat > ?", transaction.now - seconds
+        )
+        return {(row.node, row.heartbeat) for row in rows}
 
 
 def time_of_backup(transaction: Transaction) -> float:

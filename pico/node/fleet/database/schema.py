@@ -134,8 +134,8 @@ _EVIDENCE: Final = (
     # pico.node.fleet.membership.evidence describes the columns. An agent has at most one row.
     """CREATE TABLE IF NOT EXISTS awaited_tokens (
         agent TEXT PRIMARY KEY, tenant TEXT NOT NULL, presented BIGINT NOT NULL, asked DOUBLE PRECISION NOT NULL,
-        revision BIGINT NOT NULL, permissions TEXT NOT NULL)""",
-    "CREATE INDEX IF NOT EXISTS presented_tokens ON awaited_tokens (agent) WHERE presented = 1",
+        baseline BIGINT NOT NULL, decided TEXT NOT NULL, revision BIGINT NOT NULL, permissions TEXT NOT NULL)""",
+    "CREATE INDEX IF NOT EXISTS unapplied_tokens ON awaited_tokens (revision) WHERE revision > 0",
 )
 
 #: The statements of each migration. A database's version is the number of migrations that it has had.

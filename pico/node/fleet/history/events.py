@@ -98,6 +98,11 @@ def record_expiring_token(transaction: Transaction, tenant: str, name: str, expi
     _record_once(transaction, f"token {name} {expires}", "token.expiring", data)
 
 
+def record_rebuild(transaction: Transaction) -> None:
+    """Record that the events after a backup are lost, so that receivers may get no good news after bad news."""
+    _record_once(transaction, f"restore {transaction.now}", "fleet.restored", EventData())
+
+
 def _record_once(transaction: Transaction, subject: str, kind: str, data: EventData) -> None:
     event_id = "evt_" + sha256(subject.encode()).hexdigest()[:24]
     if not transaction.execute("SELECT 1 FROM events WHERE id = ?", event_id):

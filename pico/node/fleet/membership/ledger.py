@@ -242,7 +242,7 @@ class Ledger:
             withdrawn = withdraw_invitations(transaction, "1 = 1")
             adopted = complete(transaction)
             removed, restricted = record_facts(transaction, facts, self._time_of_day(), self.run_triggers)
-            restricted += apply_tokens(transaction)
+            restricted = list(dict.fromkeys([*restricted, *apply_tokens(transaction)]))
             unknown = [each.claims for each in select_unknown(transaction, self._removals, "1 = 1")]
             return Acceptance(
                 lost_changes=lost if lost < LOST_CHANGES else 0,

@@ -112,7 +112,7 @@ def adopt(transaction: Transaction, sighting: Sighting, trigger: Trigger) -> Age
 def note_unknown(transaction: Transaction, removals: Removals, tokens: Sequence[AgentClaims]) -> list[AgentRecord]:
     """Add or renew the rows for some tokens whose agents have no record.
 
-    :return: the agents whose tokens prove that they have replaced the agent on record with their name.
+    :return: the agents whose tokens prove that they have replaced earlier machines with their name.
     """
     # An agent may have been removed while its token has waited, and its whole tenant may have been erased. An ephemeral
     # agent is forgotten on purpose, and joins again by itself.
@@ -131,12 +131,13 @@ def note_unknown(transaction: Transaction, removals: Removals, tokens: Sequence[
         for each in listed
     ]
     transaction.insert("unknown_agents", "id, tenant, name, key, expires, claims, seen, adopted", rows, _UPDATE)
-    successors = [each for each in listed if _has_replaced_namesake(transaction, each)]
+    successors = [each for each in listed if each.generation and _is_latest(transaction, each)]
     return [Sighting(each, transaction.now, adopted=False).as_record(transaction.now) for each in successors]
 
 
-def _has_replaced_namesake(transaction: Transaction, claims: AgentClaims) -> bool:
+def _is_latest(transaction: Transaction, claims: AgentClaims) -> bool:
+    """Return whether no machine has joined with a token's name after the token was issued. After a restore, such a
+    machine may have a lower generation. An adopted agent has no invitation, and is older than its record.
+    """
     namesake = find_agent(transaction, claims.tenant, claims.name)
-    # A machine that has joined since the restore may have a lower generation too, but it is younger than the token.
-    issued = claims.exp - TOKEN_LIFETIME
-    return namesake is not None and namesake.generation < claims.generation and int(namesake.joined) <= issued
+    return namesake is None or not namesake.invitation or int(namesake.joined) <= claims.exp - TOKEN_LIFETIME

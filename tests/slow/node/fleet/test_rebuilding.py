@@ -71,6 +71,49 @@ class EvidenceTests(RebuildTestCase):
         self.fleet.advance(6)
         self.assertFalse(self.record()["private"])
 
+    def test_late_token_narrows_only_what_the_operator_has_not_changed_since(self):
+        older = self.change(endpoints=["e", "f"])
+        newest = self.change(endpoints=["e"], private=True)
+        self.rebuild()
+        self.present(older)
+        self.accept()
+        for change in ({"ports": True}, {"endpoints": ["g"]}):
+            self.fleet.api("PATCH", "/fleet/agents/early", change)
+        self.present(newest)
+        self.fleet.advance(6)
+        self.assertEqual([self.record()[name] for name in ("private", "endpoints", "ports")], [True, ["g"], True])
+
+    def test_backup_of_a_rebuilt_node_keeps_what_that_node_has_seen_or_waits_for(self):
+        token = self.change(private=True)
+        self.rebuild()
+        self.accept()
+        self.fleet.api("PATCH", "/fleet/agents/early", {"ports": True})
+        self.save()
+        self.rebuild()
+        self.present(token)
+        self.save()
+        self.rebuild()
+        self.accept()
+        self.assertTrue(self.record()["private"])
+
+    def test_endpoints_that_only_the_token_allows_are_announced(self):
+        self.change(endpoints=["a", "b"])
+        self.save()
+        token = self.change(endpoints=["b", "e"])
+        self.rebuild()
+        self.fleet.tunnel(token)
+        self.assertEqual(json_of(self.fleet.api("GET", "/fleet/unknown"))["lost_endpoints"], {"early": ["e"]})
+
+    def test_each_later_machine_ends_the_earlier_ones_whether_or_not_they_are_adopted(self):
+        tokens = [self.fleet.member("late", replace=bool(number))[1] for number in range(3)]
+        self.rebuild()
+        self.assertEqual([self.present(tokens[each]) for each in (1, 0)], [101, 401])
+        self.adopt("late")
+        self.assertEqual(self.accept()["unknown_agents"], [])
+        self.present(tokens[2])
+        self.fleet.advance(11)
+        self.assertEqual(self.fleet.names(), ["early"])
+
     def test_loading_other_records_does_not_end_the_wait(self):
         self.rebuild()
         self.fleet.restore(self.backup)
@@ -99,8 +142,14 @@ class ReplacedMachineTests(RebuildTestCase):
         self.assertEqual([self.present(each) for each in (self.early_token, self.token)], [401, 101])
         self.adopt("early")
         self.accept()
-        self.assertEqual(json_of(self.remove_again())["id"], removed)
+        self.assertEqual([json_of(self.remove_again())[each] for each in ("id", "was_removed")], [removed, True])
         self.assertEqual([self.fleet.renew(each).status for each in (self.early, self.successor)], [410, 200])
+
+    def test_removal_after_the_acceptance_is_recorded_and_names_the_invitation_that_it_ends(self):
+        self.accept()
+        self.fleet.invite("early", replace=True)
+        self.assertEqual(len(json_of(self.remove_again())["withdrawn_invitations"]), 1)
+        self.assertEqual(self.fleet.names(), [])
 
     def test_plain_removal_ends_every_machine_of_the_name(self):
         self.fleet.api("DELETE", "/fleet/agents/early")
@@ -141,10 +190,14 @@ class RestoredPresenceTests(RebuildTestCase):
         self.fleet.advance(5)
         self.assertIn("1 agent has not connected", self.problems())
         self.assertNotIn("agent.offline", str(self.fleet.call("/fleet/events")))
+        self.assertNotIn("fleet.restored", str(self.fleet.receiver.events))
         self.accept()
         self.fleet.advance(75)
+        self.assertIn("fleet.restored", str(self.fleet.receiver.events))
         self.assertEqual(self.fleet.receiver.types("back"), ["agent.joined"])
         self.assertEqual(self.fleet.receiver.types("gone"), ["agent.joined", "agent.offline"])
+        self.fleet.skip(3 * DAY)
+        self.assertRegex(self.problems(), "gone is offline|offline: .*gone")
 
     def test_agents_get_time_to_return_after_an_early_acceptance(self):
         self.accept()

@@ -613,11 +613,14 @@ class RetiredCertificateTests(CertificateTestCase):
         self.serve("a")
         self.authorities.down = True
         self.retire_at_a()
-        self.net.advance(30)
+        self.net.advance(UNUSED_AFTER)
+        self.agent.stopService()
+        self.net.advance(90)
+        self.net.agent(Service(), "web", node="a")
         self.assertEqual(self.pending(), ["replacement"])
         self.assertEqual(self.held("a"), [self.old])
         self.authorities.down = False
-        self.net.advance(400)
+        self.net.advance(1200)
         self.assertEqual(self.authorities.revoked, [self.old.chain])
 
     def test_unused_certificate_is_only_revoked_even_across_a_restart(self):

@@ -103,6 +103,7 @@ class BackupCommandTests(StoppedNodeTestCase):
 
     def test_only_a_complete_backup_into_a_folder_makes_the_node_expect_more(self):
         record = record_file(self.state)
+        self.pico("backup", os.devnull)
         self.assert_refused("knows of a backup", "service", "uninstall", "backup")
         self.pico("backup", self.archive)
         self.assert_refused("mount its disk", "backup", "--into", self.root / "disk/backups")
@@ -122,6 +123,10 @@ class BackupCommandTests(StoppedNodeTestCase):
             ("either a FILE", "backup"),
             ("either a FILE", "backup", "x", "--into=y"),
             ("is a folder", "backup", self.root),
+            ("is a folder", "backup", "new/"),
+            ("--address", "cluster", "init", "--address=https://a/b"),
+            ("name an empty one", "cluster", "init", "--address=::1"),
+            ("name an empty one", "cluster", "init", "--address=10.0.0.1:8003"),
             ("needs --into", "backup", "x", "--keep=3d"),
             ("at least one day", "backup", "--into=y", "--keep=3m"),
             ("add --encrypt-to", "service", "install", "backup", "y"),
@@ -143,9 +148,10 @@ class BackupCommandTests(StoppedNodeTestCase):
         said = self.pico("restore", "--check", self.archive, TMPDIR=str(self.root / "tmp"), PICO_DOMAIN="example.org")
         self.assertIn("domain: example.com\nagents: 0\n", said)
         self.assertEqual(os.listdir(self.root / "tmp"), [])
-        self.write("etc/pico.yaml", self.file.read_text() + "proxy: {tls: {cert: gone.pem, key: gone.key}}\n")
+        self.write("etc/empty.pem", "")
+        self.write("etc/pico.yaml", self.file.read_text() + "proxy: {tls: {cert: empty.pem, key: empty.pem}}\n")
         self.pico("backup", self.archive)
-        self.assert_refused("gone.pem", "restore", "--check", self.archive)
+        self.assert_refused("empty.pem", "restore", "--check", self.archive)
 
 
 class KeyCommandTests(StoppedNodeTestCase):

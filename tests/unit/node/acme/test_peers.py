@@ -8,8 +8,9 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.base.names import NodeId
+from pico.net.connecting import make_client_endpoint
 from pico.node.acme.messages import Challenge
-from pico.node.acme.peers import Challenges, Peers, ranked, seal, unseal
+from pico.node.acme.peers import ChallengeAnswer, Challenges, Peers, make_peer_site, ranked, seal, unseal
 from pico.node.cluster.handshake import Credentials
 from pico.testing import MemoryNetwork
 from pico.wire.link_handshake import NodeInstance
@@ -68,3 +69,28 @@ class ChallengeTests(SynchronousTestCase):
         self.assertEqual(self.find("gone.example.com"), [("token", "token.key")])
         self.challenges.withdraw(challenge)
         self.assertEqual(self.find("gone.example.com"), [])
+
+
+class ProcessChangeTests(SynchronousTestCase):
+    def setUp(self):
+        self.network = MemoryNetwork()
+
+    def start(self, name, *, nodes=(), processes=()):
+        host = self.network.host(name)
+        credentials = Credentials(NodeInstance(NodeId(name), 1), (b"secret",))
+        peers = Peers(credentials, host, host, lambda other: make_client_endpoint(host, other, 80))
+        challenges = Challenges(NodeId(name), lambda: nodes, peers, bool, lambda: processes)
+
+        async def answer(question):
+            return ChallengeAnswer(tuple(await challenges.of_this_node(question)))
+
+        host.listenTCP(80, make_peer_site(credentials, host, answer))
+        return challenges
+
+    def test_challenge_of_a_replaced_process_is_answered_by_its_successor_and_by_other_nodes(self):
+        replaced = self.start("old", processes=["new"])
+        Deferred.fromCoroutine(replaced.publish(Challenge("http-01", "example.com", "token", "token.key")))
+        for challenges in (self.start("new", processes=["gone", "old"]), self.start("other", nodes=["new"])):
+            found = Deferred.fromCoroutine(challenges.find("http-01", "example.com"))
+            self.network.pump()
+            self.assertEqual(list(self.successResultOf(found)), [("token", "token.key")])

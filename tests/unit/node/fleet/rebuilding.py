@@ -19,8 +19,8 @@ class RebuildTestCase(FleetTestCase):
     def save(self):
         self.fleet.advance(6)
         self.saved_at = NOW + self.fleet.clock.seconds()
-        shutil.copytree(self.fleet.directory / "a", self.fleet.directory / "saved")
-        self.backup = self.fleet.back_up()
+        shutil.copytree(self.fleet.directory / "a", self.fleet.directory / "saved", dirs_exist_ok=True)
+        self.backup = self.fleet.back_up(f"backup-{self.saved_at}")
 
     def rebuild(self):
         """Lose the server with everything that it remembers, and restore the backup as ``pico restore`` does."""
