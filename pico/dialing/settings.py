@@ -15,6 +15,7 @@ from contextlib import suppress
 from functools import partial
 from typing import IO, TypeVar
 
+from pico.base.credential_files import find_file
 from pico.config import directories
 from pico.config.addresses import PROXY_PORT, UPSTREAM_PORT, parse_node_url
 from pico.config.agent import AgentConfig
@@ -65,32 +66,6 @@ def _read(path: str, limit: int) -> tuple[bytes, int]:
     if len(data) > limit:
         raise ValueError(f"the file is larger than {limit // 1024} KiB")
     return data, mode
-
-
-def _can_read(path: str) -> bool:
-    return os.access(path, os.R_OK)
-
-
-def find_file(path: str, copies: str, can_read: Callable[[str], bool] = _can_read) -> str:
-    """Return ``path``, or the path of systemd's copy of the file if this process may not read the original.
-
-    :param copies: systemd's credentials directory (``LoadCredential=``), in which each copy has the name of its
-        original; empty if there is none.
-    """
-    name = os.path.basename(path)
-    # The copies of the files in a directory begin with the name of its credential, which is "files" in our units.
-    copy = ""
-    if copies:
-        copy = next(filter(can_read, (os.path.join(copies, each) for each in (name, f"files_{name}"))), "")
-    if not copy or not path or can_read(path):
-        return path
-    try:
-        os.stat(path)
-    except PermissionError:
-        pass  # even the directory is private
-    except OSError:
-        return path  # the copy is the default of a unit
-    return copy
 
 
 def profiles_path(environment: Mapping[str, str]) -> str:
@@ -236,7 +211,7 @@ def identity_of_another_user(path: str, environment: Mapping[str, str], system: 
     """
     if path != system:
         directory = os.path.dirname(system)
-        if not os.path.exists(system if _can_read(directory) else directory):
+        if not os.path.exists(system if os.access(directory, os.R_OK) else directory):
             return []
         return [f"this user has no identity, but root has run pico join; to use {system}, run this command with sudo"]
     user = environment.get("SUDO_USER", "")

@@ -33,6 +33,7 @@ from pico.maintenance.settings_file import (
     with_values_replaced,
     with_variables_expanded,
 )
+from pico.maintenance.state_check import fingerprints
 from pico.node.fleet.database.backup import Summary, copy_database, create_database, summarize
 from pico.node.fleet.membership.mark import MARK_FILE
 from pico.node.fleet.releases.store import DEFAULT_DIRECTORY
@@ -99,7 +100,7 @@ class Archiver:
                 f"the running node has {' and '.join(essential)}, but this command does not; name the node's file with "
                 "-c, and give the command the node's PICO_ variables"
             )
-        if node.running_secrets and node.running_secrets[0] not in node.fingerprints():
+        if node.running_secrets and node.running_secrets[0] not in fingerprints(node.config):
             raise PicoError("the running node signs with a secret that is no longer in its files; run 'pico reload'")
         self.missing += [f"the running node's setting {name}" for name in lacking]
         may_have_secret = (self._state / TOKEN_KEY).exists() and not read_history(str(self._state)).standalone

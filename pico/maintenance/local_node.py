@@ -32,19 +32,6 @@ NO_SECRET: Final = (
     "and restart the node; a service without a configuration file gets both from 'pico service install server'"
 )
 
-#: Names in a state directory that only a node or its backup creates. An agent has the same default directory.
-_NODE_FILES: Final = (
-    "token.key",
-    "fleet",
-    "facts",
-    "certificates",
-    "revocations.json",
-    "neighbours.json",
-    "ssh-host-key",
-    "last-backup.json",
-    "backup-tag",
-)
-
 
 @attrs.frozen
 class NodeSetup:
@@ -90,35 +77,6 @@ class NodeSetup:
     def names_state_dir(self) -> bool:
         """Whether ``state_dir`` is a setting, and not the default of whoever runs the command."""
         return self.loaded.origins.get("state_dir") not in ("HOME", "XDG_STATE_HOME")
-
-    def fingerprints(self) -> list[str]:
-        """Return the fingerprints of the secrets in the node's files."""
-        from pico.node.server.own_keys import cluster_keys, fingerprint_of  # They take long to import.
-
-        cluster = self.config.cluster
-        return [*map(fingerprint_of, cluster_keys(cluster.secret_keys, cluster.name))] if cluster.secret_keys else []
-
-    def check_has_run(self) -> None:
-        """Raise :class:`PicoError` unless the files show that this node has used ``state_dir``."""
-        from pico.node.server.own_keys import derived_token_keys, read_token_key  # They take long to import.
-
-        state = self.state_dir
-        has_own_key = self.config.domain and not self.config.upstream.auth.required
-        if has_own_key and self.config.cluster.secret_keys and not self.names_state_dir:
-            # This user may once have tried another node.
-            has_run = read_token_key(state) in derived_token_keys(self.config)
-        else:
-            has_run = any((state / name).exists() for name in _NODE_FILES) or (
-                not has_own_key and self._is_its_folder()
-            )
-        if not has_run:
-            raise PicoError(f"the node has no state in {state}; use sudo, or name its folder with --state-dir")
-
-    def _is_its_folder(self) -> bool:
-        """Return whether ``state_dir`` belongs to a node that may never have written a file."""
-        if self.is_service or (self.names_state_dir and "state_dir" not in self.overrides):
-            return True
-        return bool(self.path) and not (self.config.domain or os.listdir(self.state_dir))
 
     @property
     def database(self) -> DatabaseAddress | None:

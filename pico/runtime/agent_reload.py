@@ -12,13 +12,13 @@ from twisted.logger import Logger
 
 from pico import __version__
 from pico.agent.endpoints.endpoint_set import ListenerChanges, UseListeners
+from pico.base.credential_files import find_file
 from pico.base.standalone import INSTALLATION
 from pico.config.agent import AgentConfig
 from pico.config.keys import keys_of
 from pico.config.kinds import Kind
 from pico.config.listener import ListenerConfig
 from pico.config.load import Loaded
-from pico.dialing.settings import find_file
 from pico.errors import ConfigError, PicoError
 from pico.node.parent.reloads import Outcome
 from pico.runtime.reload_socket import AGENT_NAME, describe_warnings, listen_for_reloads

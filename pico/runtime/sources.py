@@ -11,6 +11,7 @@ from typing import TypeVar, cast
 import attrs
 import msgspec
 
+from pico.base.credential_files import find_file
 from pico.base.names import OWN_NAME
 from pico.config.addresses import parse_service_of
 from pico.config.agent import AgentConfig
@@ -24,7 +25,6 @@ from pico.config.server import ServerConfig
 from pico.config.text import encode_secret, strip_around
 from pico.dialing.settings import (
     MAX_CONFIG,
-    find_file,
     keep_private,
     read_profiles,
     read_secret,

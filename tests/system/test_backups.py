@@ -66,7 +66,9 @@ class BackupTests(ServerTestCase):
         stale = f"--state-dir={self.testbed.directory}/home/pico"
         self.assertIn("has its state in", self.refusal(self.first.attempt("backup", self.archive, stale)))
         self.first.environment |= {"STATE_DIRECTORY": "", "XDG_STATE_HOME": str(self.testbed.directory / "home")}
-        self.assertIn(f"has its state in {self.first.state}", self.refusal(self.first.attempt("backup", self.archive)))
+        self.assertIn(
+            f"has its state in '{self.first.state}'", self.refusal(self.first.attempt("backup", self.archive))
+        )
 
     def test_later_nodes_backup_rebuilds_the_fleet_without_the_other_servers_and_with_a_new_password(self):
         database = self.grow()

@@ -120,21 +120,12 @@ def _installed_node() -> NodeSetup | None:
 
 
 def _confirmed(node: NodeSetup) -> NodeSetup:
-    """Check that ``state_dir`` is really the node's, and add what the running node says about itself."""
-    state = node.state_dir
-    # The node may be stopped, or of an earlier version.
+    from pico.maintenance.state_check import confirm_state
+
     running = KeysInUse([], [])
     with suppress(PicoError):
         running = RunningNode(node).keys()
-    # A container sees the same folder under another path.
-    if running.state_inode == str(state.stat().st_ino):
-        return attrs.evolve(node, in_use=running.settings, running_secrets=running.nodes[0].secrets)
-    # Only different secrets show that another node has the admin port of a node that is stopped.
-    if running.state_dir and (running.nodes[0].secrets == node.fingerprints() or not node.names_state_dir):
-        where = printable(running.state_dir)
-        raise PicoError(f"the running node has its state in {where}, not in {state}; use sudo, or add --state-dir")
-    node.check_has_run()
-    return node
+    return confirm_state(node, running)
 
 
 def load_node(flags: Mapping[str, str], environment: Mapping[str, str]) -> NodeSetup:

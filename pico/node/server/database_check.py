@@ -14,9 +14,10 @@ import msgspec
 from twisted.internet.interfaces import IReactorThreads, IReactorTime
 from twisted.internet.threads import deferToThreadPool
 
+from pico.base.credential_files import find_file
 from pico.base.state_files import json_file
 from pico.config.fleet import DatabaseAddress
-from pico.dialing.settings import find_file, read_secret
+from pico.config.text import decode_secret
 from pico.errors import PicoError, RemoteProtocolError
 from pico.node.fleet.api.callers import APICaller, check_operator
 from pico.node.fleet.api.routes import APIRoute
@@ -43,13 +44,14 @@ class Candidate(msgspec.Struct, frozen=True):
             raise PicoError(f"it reads a copy of {self.file}, which a reload does not refresh; restart the node")
 
     def _read_file(self) -> str:
+        path = Path(find_file(self.file, os.environ.get("CREDENTIALS_DIRECTORY", "")))
         try:
-            return read_secret(find_file(self.file, os.environ.get("CREDENTIALS_DIRECTORY", ""))).text.strip()
-        except ValueError as error:
+            return decode_secret(path.read_bytes()).strip()
+        except OSError as error:
             advice = (
                 f"give it to the node's account, or add LoadCredential={Path(self.file).name}:{self.file} to its unit"
             )
-            raise PicoError(f"cannot read {self.file}: {error}; {advice}") from None
+            raise PicoError(f"cannot read {self.file}: {error.strerror}; {advice}") from None
 
 
 class DatabaseCheck:

@@ -5,11 +5,12 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from pico.base.credential_files import find_file
 from pico.config.agent import AgentConfig
 from pico.config.faults import InvalidConfig
 from pico.config.keys import AGENT, SERVER
 from pico.config.server import ServerConfig
-from pico.dialing.settings import MAX_CONFIG, MAX_SECRET, find_file, read_secret
+from pico.dialing.settings import MAX_CONFIG, MAX_SECRET, read_secret
 from pico.errors import ConfigError
 from pico.runtime.sources import Sources, gather
 
