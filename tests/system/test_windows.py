@@ -79,7 +79,7 @@ class WindowsTests(SharedTestbedTestCase):
         program.terminate()
         self.assertEqual(program.wait(), 0)
         program = self.start("run", "main:app", "--name=app", "--reload", cwd=folder)
-        self.node.wait_for_tunnels("app")
+        program.wait_for_log("connected to")
         (folder / "main.py").write_text(APP.replace("an application", "changed code"), encoding="utf-8")
         eventually(lambda: program.log.count("connected to") == 2, "the new application")
         self.assertEqual(self.node.fetch(endpoint="app").body, b"from changed code")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sqlite3
+from unittest.mock import ANY
 
 from pico.errors import LocalProtocolError
 from pico.node.fleet.database.schema import TABLES
@@ -67,7 +68,7 @@ class BugTests(HistoryTestCase):
     def assert_reported_as_bug(self, state):
         self.fleet.advance(3 * CHECK_INTERVAL)
         problem = f"a bug in Pico has raised {self.error.__name__}; please report it, with the node's log"
-        self.assertEqual(self.fleet.call("/fleet/database"), {"state": state, "problem": problem})
+        self.assertEqual(self.fleet.call("/fleet/database"), {"state": state, "problem": problem, "backup": ANY})
         self.assertNotRegex(str(self.log.messages("fleet")), "damaged|that record|restore|database.url")
         (failure,) = self.flushLoggedErrors(self.error)
         self.assertIn("raise self.error", failure.getTraceback())
@@ -143,7 +144,7 @@ class FailureTests(HistoryTestCase):
             self.assertEqual(fleet.receiver.types("y"), [JOINED] * (table != "receivers"))
             fleet.store.execute(f"ALTER TABLE hidden RENAME TO {table}")
             fleet.advance(3 * CHECK_INTERVAL)
-            self.assertEqual(fleet.call("/fleet/database"), {"state": "ok", "problem": ""})
+            self.assertEqual(fleet.call("/fleet/database"), {"state": "ok", "problem": "", "backup": ANY})
 
     def test_failed_join_is_logged_and_leaves_its_invitation_unused(self):
         fleet = self.start()

@@ -132,7 +132,7 @@ class RestoreTests(FleetTestCase):
         self.assertIn("pico database accept", json_of(self.fleet.api("GET", "/fleet/database"))["problem"])
         self.assertEqual(self.fleet.tunnel(self.kept_token).status, 101)
         accepted = json_of(self.fleet.api("POST", "/fleet/database/accept"))
-        self.assertEqual(list(accepted.values()), [2, 1, ["removed"], [], []])
+        self.assertEqual(list(accepted.values()), [2, 1, ["removed"], [], [], [], []])
         self.assertEqual(self.fleet.renew(self.kept, node="b").status, 200)
         self.assert_refused(self.fleet.renew(self.removed), 410, "agent removed")
         self.assert_refused(self.fleet.join(Device(self.invitation)), 403, "invitation withdrawn")
