@@ -107,7 +107,9 @@ def main(minutes: str = "", *parts: str) -> int:
         # The order of sets can decide the course of a simulation, so repeating a run needs Python's hash seed too.
         environment = {**os.environ, "PYTHONHASHSEED": str(random.randint(1, _MAX_SEED))}
         os.execve(sys.executable, sys.orig_argv, environment)
-    simulations = [each for each in find_simulations() if not parts or any(part in each.id for part in parts)]
+    # A simulation with real processes needs root and the programs of the system tests, so it runs only by name.
+    parts = parts or ("tests.unit.", "tests.slow.", "tests.simulation.")
+    simulations = [each for each in find_simulations() if any(part in each.id for part in parts)]
     if not simulations:
         sys.exit(f"no simulation has {' or '.join(parts)} in its name")
     print(f"Trying fresh seeds for {len(simulations)} simulations for {minutes} minutes ...", flush=True)

@@ -241,7 +241,10 @@ class Account:
     async def _end(self, key: str, account: str) -> None:
         old = load_key(key)
         new = self._files.next_key(self.authority)
-        if not await self._find(new):
+        successor = await self._find(new)
+        if successor == account:
+            return  # Another node has just changed the key.
+        if not successor:
             if await self._change_key(old, load_key(new), account):
                 _log.info("the account {account} has a new key", account=account)
                 return

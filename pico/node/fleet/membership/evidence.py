@@ -72,9 +72,12 @@ def note_tokens(transaction: Transaction, presented: Sequence[tuple[AgentRecord,
     is_listed = f"agent IN ({', '.join('?' * len(ids))})"
     known = transaction.execute(f"SELECT agent, baseline FROM awaited_tokens WHERE {is_listed}", *ids)
     baselines = {row.agent: row.baseline for row in known}
+    ((restored,),) = transaction.execute("SELECT coalesce(max(changes), 0) FROM restores")
     rows = []
     for agent, claims in presented:
-        baseline = min(agent.revision, baselines.get(agent.id, agent.revision))
+        baseline = agent.revision
+        if claims.revision < restored:  # A token from after the restore knows nothing that the record has lost.
+            baseline = min(baseline, baselines.get(agent.id, baseline))
         if baseline < claims.revision <= MAX_REVISION and claims.permissions != agent.permissions:
             words = [*describe_rights(ports=claims.ports, private=claims.private), *claims.endpoints]
             rows.append((agent.id, agent.tenant, 1, 0, baseline, "", claims.revision, " ".join(words)))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+from jwt.algorithms import ECAlgorithm
 from jwt.utils import base64url_decode
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
@@ -13,7 +14,7 @@ from twisted.web.server import Site
 from pico.config.server import ACME
 from pico.errors import PicoError
 from pico.net.listening import listen_tcp
-from pico.node.acme.account_files import AccountFiles, RetiredKeys
+from pico.node.acme.account_files import AccountFiles, RetiredKeys, load_key
 from pico.node.acme.authority import make_authorities
 from pico.node.acme.messages import Fault, OrderFailed
 from pico.testing import MemoryNetwork
@@ -79,6 +80,13 @@ class RetiredAccountTests(SynchronousTestCase):
         self.assertEqual(changes, ["new-account", "new-account", "account/1"])
         self.assertEqual(self.files.load(DIRECTORY).url, "http://ca/account/2")
         self.assertEqual(self.files.load_retired(DIRECTORY), RetiredKeys())
+
+    def test_account_stays_if_another_node_changes_its_key_at_the_same_time(self):
+        new = load_key(self.files.next_key(DIRECTORY)).public_key()
+        self.ca.accounts[ECAlgorithm.to_jwk(new, as_dict=True)["x"]] = "http://ca/account/1"
+        self.successResultOf(self.begin(self.authorities.end_retired_keys()))
+        self.assertEqual(self.ca.count("account/1") + self.ca.count("key-change"), 0)
+        self.assertEqual(self.files.load(DIRECTORY).key, self.files.next_key(DIRECTORY))
 
     def test_lookup_has_the_contact_and_on_request_the_binding(self):
         self.ca.refuse("new-account", "externalAccountRequired")
