@@ -73,7 +73,7 @@ class Backup:
 
 
 class OperationTests(ServerTestCase):
-    @seeded(1, 2)
+    @seeded(6, 2138583069)
     def test_commands_in_any_order_keep_their_promises(self, seed):
         self.random = random.Random(seed)
         self.postgres = self.testbed.run(PostgreSQL())

@@ -20,7 +20,7 @@ from pico.config.fleet import DatabaseAddress
 from pico.errors import ConfigError, PicoError
 from pico.maintenance.backup import Archiver
 from pico.maintenance.database_url import DatabaseChoice
-from pico.maintenance.new_machine import successor_of
+from pico.maintenance.new_machine import adjustments, successor_of
 from pico.maintenance.restore import Records, Restore, RestoreOptions
 from pico.node.fleet.database.backup import summarize
 from pico.runtime.sources import check_server
@@ -211,6 +211,12 @@ class BackupTests(SynchronousTestCase):
         )
         self.assertNotIn("198.51.100.1", (self.new / "etc/pico.yaml").read_text())
         check_server(self.load(self.new).config)
+
+    def test_node_joins_only_the_nodes_that_still_run(self):
+        self.configure("  join: ['a:8003']\n")
+        config = self.load(self.old).config
+        for running, expected in (([], [None]), (["a:8003"], []), (["b:8003"], [["b:8003"]])):
+            self.assertEqual([each.value for each in adjustments(config, running)], expected)
 
     def test_port_on_a_private_address_never_moves_to_a_public_one(self):
         for former, own, expected in [

@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.cli.nodes.local import read_database_flags
 from pico.config.fleet import DatabaseAddress
 from pico.errors import PicoError
-from pico.maintenance.database_url import DatabaseChoice, check_url, files_in
+from pico.maintenance.database_url import DatabaseChoice, check_url, files_in, with_files_copied
 
 
 class DatabaseFlagTests(SynchronousTestCase):
@@ -41,6 +41,10 @@ class DatabaseFlagTests(SynchronousTestCase):
 
     def test_system_authorities_are_no_file(self):
         self.assertEqual(files_in("postgres://a@db/x?sslrootcert=system&sslkey=my%20key&sslmode=require"), ["my key"])
+
+    def test_file_with_an_absolute_path_is_not_copied(self):
+        url = "postgres://a@db/x?sslrootcert=/etc/ca.pem"
+        self.assertEqual(with_files_copied(url, Path(self.mktemp())), url)
 
     def test_password_file_can_come_from_windows(self):
         file = Path(self.mktemp())

@@ -47,6 +47,7 @@ _KEEP_NEWEST: Final = """(agent) DO UPDATE SET revision = excluded.revision, per
 
 def await_tokens(transaction: Transaction) -> None:
     """Begin to wait for the tokens of all agents."""
+    transaction.execute("UPDATE unknown_agents SET expires = 0")
     # The backup may itself have been waiting for a token since an earlier restore.
     is_waiting = "awaited_tokens.presented = 0 AND awaited_tokens.baseline < excluded.baseline"
     transaction.execute(
@@ -55,6 +56,12 @@ def await_tokens(transaction: Transaction) -> None:
         ON CONFLICT (agent) DO UPDATE SET presented = 0, asked = 0, decided = '',
             baseline = CASE WHEN {is_waiting} THEN awaited_tokens.baseline ELSE excluded.baseline END"""
     )
+
+
+def await_token(transaction: Transaction, agent: AgentRecord) -> None:
+    """Begin to wait for the token of an agent that has got its record from an earlier token in a backup."""
+    row = (agent.id, agent.tenant, 0, 0, agent.revision, "", 0, "")
+    transaction.insert("awaited_tokens", _COLUMNS, [row], "(agent) DO UPDATE SET presented = 0, asked = 0")
 
 
 def awaited_agents(transaction: Transaction) -> list[str]:

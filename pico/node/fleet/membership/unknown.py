@@ -5,7 +5,8 @@ may have been removed after the backup. Adoption writes a record with exactly th
 
 A row of ``unknown_agents`` has the ``claims`` of the agent's latest token, which ``expires`` then, when a node has last
 ``seen`` it, and whether it is ``adopted`` as soon as the database may be changed. A row stays until the agent is
-adopted, or has not been seen for :data:`.records.RETENTION`. A removal is a fact, which hides the row.
+adopted, or has not been seen for :data:`.records.RETENTION`. A removal is a fact, which hides the row. In a row
+from a restored backup, ``expires`` is 0, because the agent may have a later token.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from pico.node.fleet.database.transaction import Transaction
-from pico.node.fleet.membership.evidence import MAX_REVISION
+from pico.node.fleet.membership.evidence import MAX_REVISION, await_token
 from pico.node.fleet.membership.records import (
     TOKEN_LIFETIME,
     AgentRecord,
@@ -104,6 +105,8 @@ def adopt(transaction: Transaction, sighting: Sighting, trigger: Trigger) -> Age
     if same_key is not None:
         update_agent(transaction, same_key, key=None)
     insert(transaction, "agents", agent)
+    if transaction.execute("SELECT 1 FROM unknown_agents WHERE id = ? AND expires = 0", agent.id):
+        await_token(transaction, agent)
     transaction.execute("DELETE FROM unknown_agents WHERE id = ?", agent.id)
     trigger(transaction, agent)
     return agent

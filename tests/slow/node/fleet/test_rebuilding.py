@@ -96,6 +96,43 @@ class EvidenceTests(RebuildTestCase):
         self.accept()
         self.assertTrue(self.record()["private"])
 
+    def test_adoption_from_a_backup_waits_for_the_agents_present_token(self):
+        device, token = self.fleet.member("late")
+        self.rebuild()
+        self.present(token)
+        self.adopt("late")
+        self.save()
+        self.accept()
+        self.fleet.api("PATCH", "/fleet/agents/late", {"private": True})
+        token = json_of(self.fleet.renew(device))["token"]
+        self.rebuild()
+        self.accept()
+        self.assertEqual(self.fleet.renew(device).status, 503)
+        self.fleet.tunnel(token)
+        self.assertEqual(self.fleet.renew(device).status, 200)
+        self.assertTrue(json_of(self.fleet.api("GET", "/fleet/agents/late"))["private"])
+
+    def test_older_tokens_and_equal_permissions_restrict_nothing(self):
+        older = self.change(private=True)
+        self.change(private=False)
+        self.save()
+        self.change(private=True)
+        equal = self.change(private=False)
+        self.rebuild()
+        for token in (older, equal):
+            self.present(token)
+        self.assertEqual(self.accept()["restricted_agents"], [])
+
+    def test_token_counts_even_if_the_database_was_down_when_it_was_presented(self):
+        token = self.change(private=True)
+        self.rebuild()
+        self.accept()
+        self.fleet.set_database(works=False)
+        self.present(token)
+        self.fleet.set_database(works=True)
+        self.fleet.advance(11)
+        self.assertTrue(self.record()["private"])
+
     def test_endpoints_that_only_the_token_allows_are_announced(self):
         self.change(endpoints=["a", "b"])
         self.save()

@@ -12,7 +12,7 @@ import trustme
 from cryptography.x509 import Certificate, load_pem_x509_certificate
 from msgspec.structs import replace
 from OpenSSL.SSL import Connection
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, succeed
 from twisted.internet.interfaces import IProtocol, IReactorTime
 from twisted.internet.protocol import Factory, ServerFactory
 from twisted.internet.task import deferLater
@@ -35,10 +35,13 @@ from pico.net.tls_endpoint import TLSEndpoint, TLSFailed, make_trust
 from pico.node.acme.authority import STAGING
 from pico.node.acme.copies import INTERVAL, PAUSE
 from pico.node.acme.messages import CertificateFiles, Challenge, IResponder
-from pico.node.acme.peers import MAX_LISTED, ranked
+from pico.node.acme.peers import MAX_LISTED, CertificateAnswer, Peers, make_peer_site, ranked
+from pico.node.acme.retirement import RetiredCertificates
 from pico.node.acme.service import UNUSED_AFTER
 from pico.node.acme.store import CertificateStore, Issued
+from pico.node.cluster.handshake import Credentials
 from pico.node.server.key_history import change_history
+from pico.wire.link_handshake import NodeInstance
 from tests.log_events import keep_log_events
 from tests.unit.node.acme.memory_authority import BEGIN, MemoryAuthority
 from tests.unit.node.server.clusters import GossipCluster
@@ -96,6 +99,9 @@ class Authorities:
         if self.down:
             raise PicoError("the authority is down")
         self.revoked.append(files.chain)
+
+    async def has_lost_key(self):
+        return False
 
     async def end_retired_keys(self):
         """This authority has no accounts."""
@@ -608,6 +614,40 @@ class RetiredCertificateTests(CertificateTestCase):
         self.net.advance(120)
         self.assertEqual(self.held("b"), self.held("a"))
         self.assertEqual(self.pending(), [])
+
+    def test_restored_node_keeps_its_certificate_if_its_account_still_works(self):
+        self.serve("a")
+        self.stop("a")
+        (self.folder / "a/restored").touch()
+        self.start("a")
+        self.net.advance(30)
+        self.assertEqual(self.held("a"), [self.old])
+
+    def test_it_is_not_revoked_while_a_node_that_knows_no_retirement_serves_it(self):
+        self.serve("a")
+        host = self.net.host("former")
+        credentials = Credentials(NodeInstance("former", 1), (b"secret",))
+        answer = CertificateAnswer(self.old.chain, self.old.key)
+        host.listenTCP(80, make_peer_site(credentials, host, lambda question: succeed(answer)))
+        retired = RetiredCertificates(
+            fingerprints={self.old.fingerprint: None},
+            is_settled=bool,
+            remember=list,
+            nodes=lambda: ["former"],
+            is_restored=False,
+            authorities=self.authorities,
+            store=CertificateStore(self.folder / "other", Saver(host)),
+            peers=Peers(credentials, host, host, lambda node: make_client_endpoint(host, node, 80)),
+            clock=host,
+            time_of_day=lambda: START,
+        )
+        retired.keep_replaced(self.old)
+        Deferred.fromCoroutine(retired.revoke_all())
+        self.net.advance(10)
+        self.assertEqual(self.authorities.revoked, [])
+        answer = CertificateAnswer()
+        self.net.advance(100)
+        self.assertEqual(self.authorities.revoked, [self.old.chain])
 
     def test_it_serves_until_the_authority_is_back(self):
         self.serve("a")

@@ -88,6 +88,10 @@ class RetiredAccountTests(SynchronousTestCase):
         self.assertEqual(self.ca.count("account/1") + self.ca.count("key-change"), 0)
         self.assertEqual(self.files.load(DIRECTORY).key, self.files.next_key(DIRECTORY))
 
+    def test_authority_without_revocations_is_named(self):
+        failure = self.failureResultOf(self.begin(self.authorities.revoke(None)), PicoError)
+        self.assertEqual(str(failure.value), "ca: it offers no revocation")
+
     def test_lookup_has_the_contact_and_on_request_the_binding(self):
         self.ca.refuse("new-account", "externalAccountRequired")
         self.assertFalse(self.successResultOf(self.begin(self.authorities.has_lost_key())))
