@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from pico.errors import ConfigError
 from pico.maintenance.restore import mark_as_rebuilt
 from pico.node.fleet.database.backup import copy_database
+from pico.node.fleet.membership.evidence import TOKEN_GRACE
 from pico.node.fleet.membership.ledger import CHECK_INTERVAL
 from tests.seeds import seeded
 from tests.unit.node.fleet.memory_fleet import DAY, Device, FleetTestCase, json_of
@@ -100,7 +101,13 @@ class Operator:
             self.call("POST", f"/fleet/unknown/hq/adopt?tenant={customer.tenant}")
             self.counts["adopted"] += 1
         self.test.assertIn(customer.host, self.machine.config.own_domains)
-        self.test.assertEqual(customer.renew(), 200)
+        status = customer.renew()
+        if status == 503:
+            # After a rebuild, the node waits for the agent's token, whose secret may have been retired.
+            customer.connects()
+            self.fleet.skip(TOKEN_GRACE)
+            status = customer.renew()
+        self.test.assertEqual(status, 200)
         self.test.assertTrue(customer.connects())
         self.recorded[customer.tenant] = customer.host
 
