@@ -42,7 +42,7 @@ class ServiceCommandTests(UserCase):
         self.as_ada("echo beaver > password; systemctl --user reload pico-agent")
         self.wait_for(200, "-u :beaver", url)
         failed = self.as_ada("rm password; pico service restart agent", check=False)
-        self.assertIn("see 'pico service logs'", failed.stderr)
+        self.assertIn("see 'pico service logs agent'", failed.stderr)
         restarted = self.as_ada("(umask 077; echo seal > password); pico service restart agent")
         self.assertEqual(restarted, "restarted pico-agent.service\n")
         self.wait_for(200, "-u :seal", url)
