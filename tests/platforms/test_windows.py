@@ -19,6 +19,7 @@ from pathlib import Path
 
 from pico import __version__
 from tests.deploy.clean_root import Root
+from tests.home import ISOLATED
 from tests.platforms.case import FILES, STANDALONE, TIMEOUT, Downloads, PlatformTestCase
 from tests.platforms.companies import Company, echoes, start_network
 from tests.platforms.releases import Operator, for_windows
@@ -162,6 +163,8 @@ class AgentTests(WineTestCase):
         self.node.wait_for_tunnels("web", 0)
 
     def test_sdks_use_the_identity(self):
+        # Importing the tests would otherwise replace the home directory, which has the identity.
+        self.patch(self.root, "variables", {**self.root.variables, ISOLATED: "1"})
         program = "from tests.system.windows_program import main; main()"
         output = self.python("-c", program, f"http://127.0.0.1:{self.node.proxy}")
         self.assertEqual(
