@@ -263,7 +263,7 @@ CASES: Mapping[str, Sequence[Use]] = {
     ),
     "backup": (
         Use("{folder}/b --state-dir={folder}/none", 1, "", "^pico: no node has its state in .*\n$"),
-        wrong("", "Missing argument 'FILE'"),
+        wrong("", "name either a FILE"),
     ),
     "restore": (
         Use("{folder}/agent.yaml --config-dir={folder}/c", 1, "", "^pico: this is not an archive .*\n$"),
