@@ -271,20 +271,20 @@ CASES: Mapping[str, Sequence[Use]] = {
     ),
     "cluster": (wrong("", "Missing command"), wrong("int", "No such command 'int'. Did you mean 'in")),
     "cluster init": (
-        Use("--state-dir={folder}", 1, "", "^pico: the node has no cluster secret; .*\n$"),
+        Use("--state-dir={folder}", 1, "", "^pico: the node has no state in .*\n$"),
         wrong("--state-dir=x --database=postgresql://a:otter@db/pico", "--database: other users can see"),
     ),
     "cluster invite": (
-        Use("x --state-dir={folder}", 1, "", "^pico: this node is not ready for other nodes; .*\n$"),
+        Use("x --state-dir={folder}", 1, "", "^pico: the node has no state in .*\n$"),
         wrong("", "Missing argument 'FILE'"),
     ),
     "keys": (wrong("", "Missing command"), wrong("rotat", "No such command 'rotat'. Did you mean 'rotate'")),
     "keys rotate": (
-        Use("--state-dir={folder}", 1, "", "^pico: the node has no cluster secret; .*\n$"),
+        Use("--state-dir={folder}", 1, "", "^pico: the node has no state in .*\n$"),
         wrong("a b", "Got unexpected extra argument"),
     ),
     "keys retire": (
-        Use("--state-dir={folder}", 1, "", "^pico: the node has no cluster secret; .*\n$"),
+        Use("--state-dir={folder}", 1, "", "^pico: the node has no state in .*\n$"),
         wrong("--since=soon", "Invalid value for '--since'"),
     ),
     "fleet unknown": (Use(_ADMIN, out="^no unknown agent has connected\n$"), wrong("x", "Got unexpected extra")),

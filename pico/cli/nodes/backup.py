@@ -6,7 +6,7 @@ import os
 import re
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 import click
@@ -62,7 +62,14 @@ def folder_flags(command: Decorated) -> Decorated:
     return encrypt(keep(command))
 
 
-@click.command("backup", cls=LocalCommand)
+def _check_usage(params: Mapping[str, object]) -> None:
+    if bool(params["file"]) == bool(params["into"]):
+        raise click.UsageError("name either a FILE, or a folder with --into")
+    if params["keep"] and not params["into"]:
+        raise click.UsageError("--keep needs --into")
+
+
+@click.command("backup", cls=LocalCommand, check_usage=_check_usage)
 @argument("file", metavar="[FILE]", required=False, explanation="The archive to write, or - for standard output.")
 @option("--into", metavar="DIR", help="Write a dated file into this folder, and let the nodes expect one every day.")
 @folder_flags
@@ -78,10 +85,6 @@ def backup(file: str | None, into: str | None, recipients: Sequence[str], keep: 
       sudo pico backup pico.backup.age --encrypt-to age1...
       sudo pico backup --into /var/backups/pico --encrypt-to age1...
     """
-    if bool(file) == bool(into):
-        raise click.UsageError("name either a FILE, or a folder with --into")
-    if keep and not into:
-        raise click.UsageError("--keep needs --into")
     if sys.platform != "win32":
         os.nice(10)  # Traffic comes first.
     if not into:

@@ -38,7 +38,7 @@ def cluster() -> None:
     """
 
 
-@cluster.command("init", cls=LocalCommand)
+@cluster.command("init", cls=LocalCommand, check_usage=lambda params: read_database_flags(params["url"], ""))
 @option("--database", "url", metavar="URL", default="", help="Empty PostgreSQL database that all nodes can reach.")
 @option("--password-file", metavar="FILE", default="", help="File with its password, or - for standard input.")
 @option("--address", metavar="HOST", default="", help="Where other nodes reach this one. [default: it is detected]")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, Any
@@ -45,12 +45,17 @@ _PACKAGED_UNIT = "pico.service"
 class LocalCommand(SettingsCommand, Command):
     """A command that receives the node on this machine as the parameter ``node``."""
 
-    def __init__(self, *args: Any, **kwargs: Any) -> None:
+    def __init__(
+        self, *args: Any, check_usage: Callable[[Mapping[str, Any]], object] = lambda params: None, **kwargs: Any
+    ) -> None:
+        """:param check_usage: raises an error about the command's own flags, which comes before any about the node."""
         super().__init__(*args, **kwargs)
+        self._check_usage = check_usage
         leaves = [leaf for leaf in keys_of(ServerConfig).leaves if leaf.dotted in ("domain", "state_dir")]
         self.params += options_of((*FILE_LEAVES, *leaves), section="The node, unless it is this machine's service")
 
     def invoke(self, ctx: click.Context) -> object:
+        self._check_usage(ctx.params)
         with explaining_errors():
             ctx.obj = absolute_flags(settings_in(ctx.params), os.getcwd())
             ctx.params["node"] = node = _confirmed(find_node(ctx.obj))

@@ -79,9 +79,12 @@ class BackupCommandTests(StoppedNodeTestCase):
         self.assert_refused("the node has no state in", *words, XDG_CONFIG_HOME="/", XDG_STATE_HOME=str(other.parent))
         self.assertEqual(sorted(os.listdir(other)), ["identity.json", "token.key"])
 
-    def test_public_node_without_a_secret_is_saved(self):
+    def test_public_node_without_a_secret_is_saved_but_neither_grows_nor_rotates(self):
         self.write("etc/pico.yaml", self.file.read_text().replace("secret_keys_file: secret, ", ""))
         self.assertIn("0 agents", self.pico("backup", self.archive))
+        for command in ("cluster init", "keys rotate", "keys retire"):
+            self.assert_refused("the node has no cluster secret", *command.split())
+        self.assert_refused("not ready for other nodes", "cluster", "invite", self.archive)
 
     def test_node_that_needs_no_files_is_saved(self):
         (self.root / "empty").mkdir()
