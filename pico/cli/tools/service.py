@@ -81,9 +81,8 @@ def install(arguments: Sequence[str], file: str, user: str) -> None:
     It keeps its account and its proxy variables, unless you name others.
 
     A node keeps its other settings too. With --domain, they are written to /etc/pico/pico.yaml, beside a new secret.
-    With --from FILE, the node is unpacked as by pico restore, whose flags --database, --password-file,
-    --keep-database and --replace apply.
-    For daily backups of the node, see pico service install backup --help.
+    With --from FILE, the node is unpacked as by pico restore, whose flags --keep-database and --replace apply.
+    So do --database and --password-file. For daily backups of the node, see pico service install backup --help.
 
     \b
     Examples:
