@@ -91,7 +91,7 @@ class RetiredCertificates:
             delay = await self._wait(delay)
 
     async def revoke_all(self) -> None:
-        """Return once :meth:`unrevoked` is empty."""
+        """Revoke the retired certificates that were replaced, and retry until each is revoked or has expired."""
         delay = FIRST_RETRY
         while self.unrevoked():
             delay = await self._wait(delay)

@@ -38,7 +38,7 @@ class Candidate(msgspec.Struct, frozen=True):
     file: str = ""
 
     def check(self) -> None:
-        """Block, and raise :class:`PicoError` if this process fails."""
+        """Raise :class:`PicoError` if this process cannot use the database or read the file. This call blocks."""
         try_database(DatabaseAddress(url=self.url))
         if self.file and self._read_file() != self.url:
             raise PicoError(f"it reads a copy of {self.file}, which a reload does not refresh; restart the node")

@@ -64,7 +64,7 @@ class PresentedTokens:
             self._schedule(_PAUSE)
 
     async def flush(self) -> None:
-        """Look up the tokens that wait now, as far as the database works."""
+        """Compare all queued tokens with the records now. If the database fails, the rest stay queued."""
         for _ in range(0, len(self.waiting), _BATCH):
             if not await self._look_up_batch():
                 return
